@@ -47,7 +47,8 @@ A file with "kind: labels" sets labels on the hosts that it names. --prune remov
 their other labels.
 
 With --wait, the command follows the rollouts of associations, and retries a version that
-failed. With --strict too, exit code 0 means that they are in effect on every online host.
+failed. With --strict and --no-skip too, exit code 0 means that they are in effect on
+every online host.
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned. Documents and
@@ -63,7 +64,7 @@ or (with --wait) an association is paused or another change replaced this one,
 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: cmdenv.Flags(
 			pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"),
-			confirmFlag(), strictFlag(),
+			confirmFlag(), strictFlag(), noSkipFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, applyFolder)

@@ -56,6 +56,11 @@ func withPlan(env *cmdenv.Env, c *cli.Context, purpose planPurpose, action planA
 		if err != nil {
 			return err
 		}
+		if opt.NoSkip.Get(c) {
+			if err := plan.CheckNoneDenied(); err != nil {
+				return err
+			}
+		}
 		if purpose == forApply {
 			if err := plan.DeferRemovals(c.Context, api); err != nil {
 				return err
@@ -207,6 +212,10 @@ func pruneFlags(usage string) []cli.Flag {
 }
 
 func strictFlag() []cli.Flag { return []cli.Flag{opt.Strict.Define(defverbs.StrictUsage)} }
+
+func noSkipFlag() []cli.Flag {
+	return []cli.Flag{opt.NoSkip.Define("fail instead of skipping files that your permissions do not cover")}
+}
 
 func confirmFlag() []cli.Flag {
 	return []cli.Flag{opt.Confirm.Define("list what would be pruned and ask for confirmation")}

@@ -49,6 +49,7 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 	}
 
 	plan.keepInputsOfSkippedWork()
+	plan.warnOfDeniedRenames()
 	slices.SortStableFunc(plan.Changes, compareChanges)
 	plan.lint(ctx, api, dir, local.all, local.byType)
 	return plan, plan.checkPrunedChildren(local.byType[fleet.RunbookType])

@@ -101,7 +101,8 @@ type Plan struct {
 	Skipped    []definition.Unreadable `json:"Skipped,omitempty"`
 	Unreadable []definition.Unreadable `json:"-"`
 
-	skippedWork []string // the type and name of each skipped definition that can refer to others
+	skippedWork []string       // the type and name of each skipped definition that can refer to others
+	denied      []*folder.Item // skipped for lack of permissions
 
 	Failed       []fleet.Warning         `json:"-"` // about unchanged associations whose last rollout failed
 	Associations []string                `json:"-"` // those in the folder

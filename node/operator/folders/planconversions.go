@@ -57,6 +57,7 @@ func (p *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 		switch {
 		case !mayDefine(item.Name) && (hidden || denied):
 			skipped = append(skipped, item.Name)
+			p.denied = append(p.denied, item)
 		case fleet.NewerObject.In(err):
 			p.skipDependent(item, have, err)
 		case err != nil:
@@ -68,7 +69,7 @@ func (p *Plan) planConversions(ctx context.Context, api *client.Client, typ stri
 
 	have.keepFromPruning(typ, converted, mayDefine)
 	if len(skipped) > 0 {
-		p.warnf("to apply them, use an operator with "+permissionFor(typ),
+		p.warnf("to apply them, use an operator with "+permissionFor(typ)+" for those names",
 			"skipped %s that you cannot read, or that refer to what you cannot read: %s", definitions.Plural(typ), folder.Sample(skipped))
 	}
 	return converted, errors.Join(problems...)

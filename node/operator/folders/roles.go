@@ -73,6 +73,7 @@ func (p *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		switch {
 		case !mayDefine && (hidden || denied):
 			skipped = append(skipped, item.Name)
+			p.denied = append(p.denied, item)
 			continue
 		case fleet.NewerObject.In(err): // the role names a document that this release cannot read
 			p.skipDependent(item, have, err)
