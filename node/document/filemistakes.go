@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/savedtext"
 	"fleet/node/spec/actions"
 )
 
@@ -184,6 +185,9 @@ func (d *Document) lintText(s *Step, input, name, text string, warn warnFunc) {
 	}
 	if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && strings.HasSuffix(first, "\r") {
 		warn(at, "%s is a script with Windows line endings, which Linux cannot run", name)
+	}
+	if line := savedtext.ConflictLine(text); line > 0 {
+		warn(at, "%s has an unresolved merge conflict at line %d", name, line)
 	}
 	if strings.HasPrefix(text, "\ufeff") && strings.HasPrefix(s.inputLine("path"), "/etc/") {
 		warn(at, "%s starts with a byte order mark, which most Linux services reject; save it without one", name)

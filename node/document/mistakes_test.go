@@ -77,6 +77,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:line {path: /f, line: a, insertafter: b}":                          "did you mean insertAfter?",
 		"fleet:file {path: /etc/sudoers.d/a.conf}":                                "sudo ignores",
 		`fleet:file {path: /f, content: "#!/bin/sh\r\n"}`:                         "Windows line endings",
+		`fleet:file {path: /f, content: "<<<<<<< a\n=======\n>>>>>>> b"}`:         "merge conflict at line 1",
 		"fleet:tree {path: /a/b, keep: [/a/b/c]}":                                 "input keep",
 		"fleet:user {name: a, authorizedKeys: a.pub}":                             "not a file name",
 		"fleet:line {path: /f, line: 'a={{ssm:/a}}'}":                             "old line stays",

@@ -134,6 +134,10 @@ func Parse(b []byte, o Options) (*Node, error) {
 	o.MaxValues = cmp.Or(o.MaxValues, MaxValues)
 	root, err := parse(text, o)
 	if err != nil {
+		if line := savedtext.ConflictLine(string(text)); line > 0 {
+			return nil, Position{int32(line), 1}.Errorf("unresolved merge conflict")
+		}
+
 		// A copy-and-paste mistake is more useful to report than the syntax error that it causes.
 		if startErr := checkStart(text); startErr != nil {
 			err = startErr

@@ -91,6 +91,7 @@ func TestParse(t *testing.T) {
 		{"{\n\"a\":\u00a01}", Options{Format: JSON}, "line 2" + space},
 		{"```yaml\na: 1\n```\n", Options{}, "line 1: remove the Markdown fence"},
 		{"\n// note\n{\n\"a\": 1}", Options{}, "line 2: JSON and YAML have no // comments"},
+		{"a: 1\n<<<<<<< HEAD\nb: 1\n=======\nb: 2\n>>>>>>> topic\n", Options{}, "line 2: unresolved merge conflict"},
 		{"a:\n\tb: 1\n", Options{}, "line 2 begins with a tab"},
 		{"a: \"1\"\n\t\nb: 2\n", Options{}, "line 2: YAML: found a tab"},
 		{"a: 1\nb: 2\na: 3\n", Options{}, `line 3: duplicate key "a"`},
