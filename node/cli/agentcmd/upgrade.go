@@ -124,16 +124,9 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	env.IgnoreBrokenPipe()
-	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
-		Sent: func(phase string, hosts []rollout.Host, id string) {
-			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)), id)
-		},
-		Finished: func(h *rollout.UpgradedHost) {
-			fmt.Fprintf(env.Err, "  %s  %s\n", display.EscapeCell(h.Name), remoterun.HostMark(env, h.Status, h.Reason))
-		},
-	})
+	err = runWithProgress(c.Context, env, api, u)
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(env.Err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
+		fmt.Fprintf(env.Err, "the hosts of this step still upgrade, even if they are offline now; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
 	return reportUpgrade(env, c, u, binaries.Name(), err)
 }
