@@ -42,6 +42,6 @@ func TestBundleAfterRestore(t *testing.T) {
 	r.fleet(1, "bundle import /media/jan --name jan").Has("the bundle of .*, which the fleet does not have")
 	r.fleet(0, "snapshot ls -o name").Has("^$")
 
-	r.fleet(0, "bundle import /media/dec --name dec").Has("snapshot nov, which the restored fleet does not list")
+	r.fleet(0, "bundle import /media/dec --name dec").Has("snapshot nov, whose files the restored fleet does not list")
 	r.patch(0, "host2 --snapshot dec").Has(`lab-app.all +upgrade +1 +2`)
 }

@@ -261,7 +261,7 @@ func (w *workList) addInterrupted(v state.View) {
 		// A run that has started can continue only from a record that the current voters signed.
 		started := e.Sequence > 0
 		if started && !v.Endorsed(e) {
-			w.add("run", e.ID, "%s fails, because the restore interrupted it; run it again", e.Name)
+			w.add("run", e.ID, "%s fails, because the restore interrupted it; it may have finished after the backup, so check the hosts before you repeat it", e.Name)
 		} else {
 			w.add("run", e.ID, "%s continues, unless it has timed out", e.Name)
 		}

@@ -207,6 +207,9 @@ func showRecoverable(env *cmdenv.Env, r *enrollment.Recoverable) {
 	fmt.Fprintf(env.Err, "other voters       %s\n", display.EscapeCell(voterStates(r.Voters)))
 	env.WarningLines([]fleet.Warning{{
 		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
+	}, {
+		Message: "access that was removed after that entry is back, even while automation is paused",
+		Remedy:  "afterward, remove those operators, leases, join tokens and hosts again, and narrow those roles again",
 	}, singleVoterWarning(r)})
 }
 

@@ -100,7 +100,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		}
 		if !usesRootKey {
 			warnUnproven(env, enrollment.DescribeUnproven(b, b.State().Trust()))
-			env.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
+			env.Say("not checked: whether the voters changed after this backup; before a real restore, stop fleet and add --root-key to check that")
 			return nil
 		}
 	}

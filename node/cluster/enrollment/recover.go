@@ -41,6 +41,8 @@ type RecoverOptions struct {
 
 	Now  func() time.Time
 	Dial transport.DialFunc // nil uses the default dialer
+
+	fromBackup bool // a restore shares the checks, on a host without a log
 }
 
 // Recoverable describes the state that a recovery would start from, for confirmation.

@@ -162,7 +162,7 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 	if o.Force {
 		return others, nil
 	}
-	return others, refuseSplit(trust, info.Node, others)
+	return others, o.refuseSplit(trust, info.Node, others)
 }
 
 // probeVoters sets Answered and Address for each of the voters that is running.
@@ -198,7 +198,7 @@ func (o *RecoverOptions) probeVoters(ctx context.Context, root fleet.PublicKey, 
 }
 
 // refuseSplit returns an error if the running voters form a majority together with self.
-func refuseSplit(trust *identity.Trust, self fleet.NodeID, others []RecoverableVoter) error {
+func (o *RecoverOptions) refuseSplit(trust *identity.Trust, self fleet.NodeID, others []RecoverableVoter) error {
 	var running []string
 	for _, v := range others {
 		if v.Answered {
@@ -213,7 +213,7 @@ func refuseSplit(trust *identity.Trust, self fleet.NodeID, others []RecoverableV
 
 	slices.Sort(running)
 	names := strings.Join(running, ", ")
-	if !trust.HasVoter(self) {
+	if o.fromBackup || !trust.HasVoter(self) { // starting this host would not add a vote
 		return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)",
 			names, len(running), len(trust.Voters)).
 			WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")

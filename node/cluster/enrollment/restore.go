@@ -110,6 +110,7 @@ func (o *RestoreOptions) recovery() *RecoverOptions {
 		WithoutSecrets: o.WithoutSecrets,
 		Now:            o.Now,
 		Dial:           o.Dial,
+		fromBackup:     true,
 	}
 }
 

@@ -24,7 +24,6 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
-	"fleet/node/spec/nodeset"
 	"fleet/node/system/digestfile"
 )
 
@@ -100,13 +99,11 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	if err != nil {
 		return nil, err
 	}
-	gone, err := formerHosts(filepath.Join(f.Dir, auditFile), nodes)
+	gaps, err := historyGaps(filepath.Join(f.Dir, auditFile), nodes)
 	if err != nil {
 		return nil, err
 	}
-	if len(gone) > 0 { // a new voter inherits only the history of earlier days
-		notes = append(notes, "package changes may be missing for hosts that have left the fleet: "+nodeset.Fold(gone))
-	}
+	notes = append(notes, gaps...)
 
 	hosts := patching.NewSet(nodes, o.Now)
 	if err := hosts.Load(ctx, api, o.MaxAge); err != nil {
@@ -171,30 +168,4 @@ func (f *Folder) saveRecords(records map[string]any) error {
 		f.Files = append(f.Files, Item{Entry: fileset.Entry{Name: name, File: file}})
 	}
 	return nil
-}
-
-// formerHosts names the hosts in an exported audit trail that are not among nodes.
-func formerHosts(path string, nodes []fleet.NodeView) (names []string, _ error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close() //nolint:errcheck // only read
-
-	known := targets.NamesByID(nodes)
-	for lines := json.NewDecoder(file); lines.More(); {
-		var line struct {
-			Hosts []fleet.AuditHost `json:"Hosts"`
-		}
-		if err := lines.Decode(&line); err != nil {
-			return nil, err
-		}
-		for _, h := range line.Hosts {
-			if known[h.ID] == "" && h.Name != "" {
-				known[h.ID] = h.Name
-				names = append(names, h.Name)
-			}
-		}
-	}
-	return names, nil
 }

@@ -146,7 +146,22 @@ func TestFormerHosts(t *testing.T) {
 	testcheck.NoError(t, os.WriteFile(path, []byte("{}\n"+line+line), 0o600))
 	var web1 fleet.NodeView
 	web1.InstanceId, web1.Name = "mi-00000000000000001", "web1"
-	if got, err := formerHosts(path, []fleet.NodeView{web1}); err != nil || !slices.Equal(got, []string{"web2"}) {
+	want := []string{"package changes may be missing for hosts that have left the fleet: web2"}
+	if got, err := historyGaps(path, []fleet.NodeView{web1}); err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestEvidenceNamesRestores(t *testing.T) {
+	const trail = `{"Time":"2026-03-01T09:00:00Z","Action":"RestoreBackup","Outcome":"Denied"}
+{"Time":"2026-03-01T10:00:00.5Z","Action":"RestoreBackup","Outcome":"Success","Detail":{"LastChange":"2026-03-01T02:00:00Z"}}
+`
+	path := filepath.Join(t.TempDir(), auditFile)
+	testcheck.NoError(t, os.WriteFile(path, []byte(trail), 0o600))
+
+	want := []string{"a backup was restored at 2026-03-01T10:00:00Z: " +
+		"audit lines from 2026-03-01T02:00:00Z until then are lost, and package changes may be missing"}
+	if got, err := historyGaps(path, nil); err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }

@@ -34,7 +34,7 @@ func (im *Import) checkUnlisted(restored bool) error {
 	}
 
 	im.Notes = append(im.Notes, "this bundle continues "+im.unlistedSources()+
-		", which the restored fleet does not list; the import succeeds only if the store hosts still have those files")
+		", whose files the restored fleet does not list; the import succeeds only if the store hosts still have them")
 	return nil
 }
 
