@@ -7,6 +7,7 @@ package copying
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -19,7 +20,7 @@ import (
 // collect copies files from the hosts into one local folder per host.
 func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	if err := os.MkdirAll(c.Destination, 0o777); err != nil {
-		return err
+		return fmt.Errorf("the destination must be a folder, which gets a subfolder for each host: %w", err)
 	}
 	dir, err := os.OpenRoot(c.Destination)
 	if err != nil {

@@ -57,7 +57,7 @@ func tryWrite(dataDir string) error {
 		return os.Remove(probe)
 	case disk.IsFull(err):
 		return fleet.Errorf(fleet.Conflict, "the disk containing %s is full", dataDir).
-			WithHint("free at least %s there, or use another disk with --data-dir DIR", operator.Size(disk.Floor))
+			WithHint("free at least %s there, or set data-dir in fleet.yaml to use another disk", operator.Size(disk.Floor))
 	}
 	return nil // ignore other errors: enrollment reports them if they also affect the data directory
 }

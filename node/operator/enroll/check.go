@@ -109,7 +109,7 @@ func (h *host) findAmong(members []fleet.NodeView) error {
 
 	if slices.Contains(targets.Names(members), h.nodeName) {
 		return fleet.Errorf(fleet.Conflict, "the fleet has another host named %s", h.nodeName).
-			WithHint("if this host was reinstalled, first run: fleet node rm %s", h.nodeName)
+			WithHint("if this host was reinstalled and fleet node ls shows the other as offline, first run: fleet node rm %s", h.nodeName)
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ const openPortHint = "open the port on the voters; for ufw and firewalld, list t
 type routeCheck struct {
 	fleet     fleet.ID
 	addresses []string
+	names     map[string]string // by address, for the hosts that are being enrolled
 
 	// planned is set if the voters do not run yet. A refused connection is then the best
 	// evidence of a route that they can give.
@@ -22,7 +23,10 @@ type routeCheck struct {
 }
 
 func (e *enrollment) checkRoutes(ctx context.Context) error {
-	check := routeCheck{fleet: e.Credential.Fleet}
+	check := routeCheck{fleet: e.Credential.Fleet, names: map[string]string{}}
+	for _, h := range e.remaining() {
+		check.names[h.facts.Address] = h.nodeName
+	}
 	if e.fleetExists() {
 		check.addresses = e.api.Quorum()
 	} else {
@@ -62,7 +66,7 @@ func (c routeCheck) judge(h *host, routes []bootstrap.Route) error {
 	var problems []string
 	for i, route := range routes {
 		if reason := c.problem(route); reason != "" {
-			problems = append(problems, fmt.Sprintf("cannot reach the voter at %s: %s", c.addresses[i], reason))
+			problems = append(problems, fmt.Sprintf("cannot reach the voter at %s: %s", c.describe(c.addresses[i]), reason))
 		}
 	}
 	if len(problems) == 0 {
@@ -74,6 +78,14 @@ func (c routeCheck) judge(h *host, routes []bootstrap.Route) error {
 	}
 	h.warn("some voters are unreachable", "after the host has joined, run fleet doctor there")
 	return nil
+}
+
+// describe adds the host's name to an address, if it is known.
+func (c routeCheck) describe(address string) string {
+	if name := c.names[address]; name != "" {
+		return address + " (" + name + ")"
+	}
+	return address
 }
 
 // problem returns why a route is unusable, or "".

@@ -76,6 +76,9 @@ func ErrorSummary(text string) string {
 	if len(errs) == 0 {
 		errs = all
 	}
+	if len(errs) > 0 && errs[0] == "Traceback (most recent call last):" {
+		errs = errs[len(errs)-1:] // Python ends with the error, which the stack would crowd out
+	}
 	text = strings.Join(slices.Compact(errs), "; ")
 	if len(text) > maxSummary {
 		text = strings.ToValidUTF8(text[:maxSummary], "") + "..."

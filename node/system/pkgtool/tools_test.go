@@ -10,6 +10,16 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
+func TestErrorSummaryOfPython(t *testing.T) {
+	const stderr = `Traceback (most recent call last):
+  File "<string>", line 1, in <module>
+ZeroDivisionError: division by zero
+`
+	if got := ErrorSummary(stderr); got != "ZeroDivisionError: division by zero" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestErrorSummaryLeavesOutProgress(t *testing.T) {
 	const stderr = `Updating and loading repositories:
  lab                                    100% | 984.9 KiB/s |   2.0 KiB |  00m00s
