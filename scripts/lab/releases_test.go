@@ -5,6 +5,7 @@ package lab_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"fleet/scripts/lab"
 )
@@ -34,4 +35,11 @@ func TestRollingReleases(t *testing.T) {
 	t.Log(responses.Stdout)
 	responses.Has("shop 1.0 on app3")
 	responses.Has("shop 1.1 on app4")
+
+	// The page's health script must allow a repair when the application is down everywhere.
+	ctl.Fleet("run", "--label", "role=app", "--yes", "--", "systemctl stop shop").OK()
+	l.Wait("haproxy to notice", time.Minute, func() bool {
+		return ctl.Sh("curl -fsS 'http://lb1:8404/;csv' | grep '^shop,BACKEND,.*,DOWN,'").Code == 0
+	})
+	ctl.RunIn(lab.Input{Limit: 5 * time.Minute}, "fleet", "state", "run", "app").OK().Has("3 corrected")
 }
