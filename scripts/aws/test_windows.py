@@ -387,6 +387,7 @@ def test_cancel_and_history(admin, ssm, ids, windows, tmp_path):
     runs = w.runs()
     assert [r["Status"] for r in runs] == ["SKIPPED_OVERLAPPING"] * 10 + ["CANCELLED"]
     assert w.runs(ExecutedAfter="2020-01-01T00:00:00Z") == runs and w.runs(ExecutedBefore="2020-01-01T00:00:00Z") == []
+    assert w.runs(ExecutedAfter="1601-01-01T00:00:00Z", ExecutedBefore="9999-12-31T00:00:00Z") == runs
 
 
 def test_narrow_role(admin, ssm, ids, limited, windows):

@@ -69,8 +69,15 @@ func readReportStart(env *cmdenv.Env, c *cli.Context) (fleet.Instant, error) {
 		env.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
 	}
 
-	const earliest = int64(time.Second) // in the request, 0 would mean that --since is not set
-	return fleet.InstantOf(max(since.UnixNano(), earliest)), nil
+	// In the request, 0 would mean that --since is not set. A far date does not fit in nanoseconds.
+	earliest, latest := time.Unix(1, 0), env.Now().AddDate(1, 0, 0)
+	switch {
+	case since.Before(earliest):
+		since = earliest
+	case since.After(latest):
+		since = latest
+	}
+	return fleet.InstantOf(since.UnixNano()), nil
 }
 
 // checkWindowKnown reads one run of a window, only for the error: it suggests a similar name.

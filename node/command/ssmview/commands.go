@@ -185,11 +185,12 @@ func parseFilter(f ssm.CommandFilter, stages bool, peopleOf func(*fleet.Command)
 			return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidFilterValue,
 				"invalid %s %.40q: expected a time such as 2026-07-07T00:00:00Z", f.Key, f.Value)
 		}
-		limit := at.UnixNano()
+
+		// Compare times, because a bound such as the year 9999 does not fit in nanoseconds.
 		if f.Key == "InvokedAfter" {
-			return func(cmd *fleet.Command, _ string) bool { return cmd.Created > limit }, nil
+			return func(cmd *fleet.Command, _ string) bool { return time.Unix(0, cmd.Created).After(at) }, nil
 		}
-		return func(cmd *fleet.Command, _ string) bool { return cmd.Created < limit }, nil
+		return func(cmd *fleet.Command, _ string) bool { return time.Unix(0, cmd.Created).Before(at) }, nil
 
 	case f.Key == "Status":
 		return func(_ *fleet.Command, status string) bool { return status == f.Value }, nil

@@ -12,6 +12,9 @@ func TestAllCommandFiltersMustMatch(t *testing.T) {
 	for filter, want := range map[ssm.CommandFilter]bool{
 		{Key: "InvokedAfter", Value: "2000-01-01T00:00:00Z"}:  true,
 		{Key: "InvokedBefore", Value: "2000-01-01T00:00:00Z"}: false,
+		{Key: "InvokedBefore", Value: "9999-12-31T00:00:00Z"}: true,
+		{Key: "InvokedAfter", Value: "9999-12-31T00:00:00Z"}:  false,
+		{Key: "InvokedAfter", Value: "1601-01-01T00:00:00Z"}:  true,
 		{Key: "ExecutionStage", Value: "Complete"}:            true,
 		{Key: "ExecutionStage", Value: "Executing"}:           false,
 	} {

@@ -15,6 +15,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/awserr"
@@ -109,9 +110,9 @@ func describeWindowRuns(
 
 	all := operator.Map(runs, describeWindowRun)
 	all = slices.DeleteFunc(all, func(d model.MaintenanceWindowExecution) bool {
-		start := d.StartTime.Nanos()
-		tooEarly := !after.IsZero() && start < after.UnixNano()
-		tooLate := !before.IsZero() && start >= before.UnixNano()
+		start := time.Unix(0, d.StartTime.Nanos())
+		tooEarly := !after.IsZero() && start.Before(after)
+		tooLate := !before.IsZero() && !start.Before(before)
 		return d.WindowId != req.WindowId || tooEarly || tooLate
 	})
 	sortKey := func(d *model.MaintenanceWindowExecution) string {
