@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rsa"
 	"crypto/x509"
+	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
 	"io/fs"
@@ -127,8 +128,11 @@ func parseCertificates(b []byte) []inventoryspec.Certificate {
 			break
 		}
 		b = rest
-		if block.Type == "CERTIFICATE" || block.Type == "TRUSTED CERTIFICATE" {
+		switch block.Type {
+		case "CERTIFICATE":
 			ders = append(ders, block.Bytes)
+		case "TRUSTED CERTIFICATE":
+			ders = append(ders, withoutTrustSettings(block.Bytes))
 		}
 	}
 	if len(ders) > maxChain {
@@ -157,6 +161,16 @@ func parseCertificates(b []byte) []inventoryspec.Certificate {
 		})
 	}
 	return list
+}
+
+// withoutTrustSettings removes the settings that OpenSSL appends to a trusted certificate, which
+// x509.ParseCertificate would reject. It returns nil for invalid input.
+func withoutTrustSettings(der []byte) []byte {
+	var certificate asn1.RawValue
+	if _, err := asn1.Unmarshal(der, &certificate); err != nil {
+		return nil
+	}
+	return certificate.FullBytes
 }
 
 func keyOf(c *x509.Certificate) string {
