@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// The list is reloaded after minHostAge, or after ten times as long as loading it
-	// took, so that an open page does not keep the voters of a large fleet busy.
+	// The list is reloaded after minHostAge, or after ten times as long as loading it took, up to
+	// hostGrace, so that an open page does not keep the voters of a large fleet busy.
 	minHostAge = 2 * time.Second
 	// An outdated list is still returned for this long while the next one is loading.
 	hostGrace = 15 * time.Second
@@ -26,6 +26,8 @@ type hostCache struct {
 	until   time.Time
 	loading chan struct{} // closed when the load ends; nil if there is none
 	cancel  context.CancelFunc
+
+	invalidated bool // a host has changed since the last load began
 }
 
 // allHosts returns the hosts that the caller can read, by name. They may be some seconds
@@ -90,21 +92,37 @@ func (h *hostCache) startLoadLocked(ctx context.Context, load func(context.Conte
 	done := make(chan struct{})
 	h.loading = done
 	h.cancel = cancel
+	h.invalidated = false
 
 	go func() {
 		defer close(done)
 		defer cancel()
-		began := time.Now()
-		nodes, err := load(ctx)
-
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.nodes = nodes
-		h.err = err
-		h.loading = nil
-		freshFor := max(minHostAge, 10*time.Since(began))
-		h.until = time.Now().Add(min(freshFor, hostGrace))
+		for {
+			began := time.Now()
+			nodes, err := load(ctx)
+			if h.finishLoad(nodes, err, time.Since(began)) {
+				return
+			}
+		}
 	}()
+}
+
+// finishLoad stores the result of a load. It returns false if the load must be repeated, because
+// it may have missed a change.
+func (h *hostCache) finishLoad(nodes []fleet.NodeView, err error, took time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.invalidated && err == nil {
+		h.invalidated = false
+		return false
+	}
+
+	h.nodes = nodes
+	h.err = err
+	h.loading = nil
+	freshFor := max(minHostAge, 10*took)
+	h.until = time.Now().Add(min(freshFor, hostGrace))
+	return true
 }
 
 // invalidate makes the next request wait for a new list.
@@ -112,6 +130,7 @@ func (h *hostCache) invalidate() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.until = time.Time{}
+	h.invalidated = true
 }
 
 // dropOutdated frees a list that get would no longer return.

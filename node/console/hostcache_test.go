@@ -97,6 +97,18 @@ func TestHostCacheReturnsNoOldList(t *testing.T) {
 	})
 }
 
+func TestHostCacheIgnoresALoadFromBeforeAChange(t *testing.T) {
+	withHostCache(t, time.Second, func(f *hostCacheFixture) {
+		f.want(1, time.Second)
+		time.Sleep(hostGrace)
+		f.want(1, 0) // starts the second load
+		f.wantLoads(2)
+
+		f.invalidate()
+		f.want(3, 2*time.Second)
+	})
+}
+
 func TestHostCacheDropsTheListAfterAnError(t *testing.T) {
 	withHostCache(t, time.Millisecond, func(f *hostCacheFixture) {
 		f.want(1, time.Millisecond)
