@@ -41,9 +41,6 @@ const (
 	// crowdedLastAcks.
 	lastAcks        = 500 * time.Millisecond
 	crowdedLastAcks = 5 * time.Second
-
-	// invalidReport is the State with which a handler marks a report as rejected, for relay.Parent.
-	invalidReport = 0
 )
 
 // TreeConfig configures delivery through relays.

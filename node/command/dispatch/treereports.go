@@ -20,23 +20,24 @@ import (
 // reportHandler returns the handler for reports from the leader's children. A report is
 // trusted only if its target signed it. An unsigned report only causes the target to be
 // contacted directly.
-func (fan *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) {
-	return func(child fleet.NodeID, reports []rpc.CarrySaid) {
+func (fan *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.CarrySaid) map[int]bool {
+	return func(child fleet.NodeID, reports []rpc.CarrySaid) map[int]bool {
+		rejected := map[int]bool{}
 		var batch []*pendingAck
 		for i := range reports {
 			ack, valid := fan.handleReport(lead, child, &reports[i])
 			if !valid {
-				// OnReports has no return value. relay.Parent reads the slice again afterward, and
-				// counts each report with this state against the child.
-				reports[i].State = invalidReport
+				rejected[i] = true
 			}
 			if ack != nil {
 				batch = append(batch, ack)
 			}
 		}
+
 		if len(batch) > 0 {
 			fan.acks.Go(func() { fan.acknowledge(lead, batch) })
 		}
+		return rejected
 	}
 }
 

@@ -128,16 +128,14 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 			c.expectAck(ticket.ResultIDOf(s.Result))
 		}
 	}
-	p.cfg.OnReports(c.node, news)
+	rejected := p.cfg.OnReports(c.node, news)
 
-	for _, s := range news {
-		if s.State == noState { // OnReports has cleared it, to reject the report
+	for i, s := range news {
+		if rejected[i] {
 			// Its repeats are invalid too, so that a child that floods the parent is dropped at once.
 			failure.Invalid += 1 + repeats[s.Index]
-			delete(repeats, s.Index)
-
-			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
-			failure.About = c.items[i].Node
+			delete(repeats, s.Index) // count them once, even if another report about the target is rejected
+			failure.About = c.nodeOf(s.Index)
 			continue
 		}
 
@@ -149,23 +147,30 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failu
 	return fresh
 }
 
+// nodeOf returns the host of one of the child's targets.
+func (c *child) nodeOf(index uint32) fleet.NodeID {
+	i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == index })
+	return c.items[i].Node
+}
+
 // newReports returns the reports of one message that advance the state of one of the child's
 // targets. It counts the others in failure. repeats has, by target, how many of those repeat a
 // report of the same message.
 func (c *child) newReports(reports []rpc.CarrySaid, failure *Failure) (news []rpc.CarrySaid, repeats map[uint32]int) {
 	inMessage := map[uint32]rpc.DeliverState{} // not in c.known until OnReports has accepted them
+	repeats = map[uint32]int{}
 	for _, report := range reports {
 		before, isOwnTarget := c.known[report.Index]
+		alreadyKnown := rank(report.State) <= rank(before)
+		repeatedInMessage := rank(report.State) <= rank(inMessage[report.Index])
+
 		switch {
 		case !isOwnTarget:
 			failure.Invalid++
-		case rank(report.State) <= rank(before):
+		case alreadyKnown:
 			failure.Duplicates++
-		case rank(report.State) <= rank(inMessage[report.Index]):
+		case repeatedInMessage:
 			failure.Duplicates++
-			if repeats == nil {
-				repeats = map[uint32]int{}
-			}
 			repeats[report.Index]++
 		default:
 			inMessage[report.Index] = report.State

@@ -26,7 +26,7 @@ const (
 	// maxOpening limits how many children a parent waits on at once to accept an order.
 	maxOpening = 128
 
-	// noState is the state of a target that has not reported, and of a rejected report.
+	// noState is the state of a target that has not reported.
 	noState rpc.DeliverState = 0
 )
 
@@ -45,9 +45,9 @@ type ParentConfig struct {
 	Open func(ctx context.Context, node fleet.NodeID, order *rpc.CarryOrder) (Stream, error)
 
 	// OnReports receives a child's reports, without duplicates and only for the child's own
-	// targets. It rejects a report by setting its State to 0. The child's stream is not processed
-	// until it returns.
-	OnReports func(child fleet.NodeID, reports []rpc.CarrySaid)
+	// targets. It returns the positions of the reports that it rejects, which count against the
+	// child. The child's stream is not processed until it returns.
+	OnReports func(child fleet.NodeID, reports []rpc.CarrySaid) (rejected map[int]bool)
 
 	// Lost is called for a target from which no response could be obtained.
 	Lost func(item rpc.CarryItem, why string)

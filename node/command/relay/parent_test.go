@@ -15,10 +15,11 @@ import (
 func TestDuplicatesWithinOneMessage(t *testing.T) {
 	var got []rpc.DeliverState
 	p := &Parent{}
-	p.cfg.OnReports = func(_ fleet.NodeID, reports []rpc.CarrySaid) {
+	p.cfg.OnReports = func(_ fleet.NodeID, reports []rpc.CarrySaid) map[int]bool {
 		for _, report := range reports {
 			got = append(got, report.State)
 		}
+		return nil
 	}
 	c := newChild([]rpc.CarryItem{{Index: 1}}, nil)
 	staged := rpc.CarrySaid{Index: 1, State: rpc.DeliverStaged}
@@ -32,6 +33,24 @@ func TestDuplicatesWithinOneMessage(t *testing.T) {
 	}
 	if fresh != 1 || failure.Duplicates != 2 || c.known[1] != accepted.State {
 		t.Errorf("%d fresh, %d duplicates, last state %v", fresh, failure.Duplicates, c.known[1])
+	}
+}
+
+func TestRejectedReportCountsAgainstTheChild(t *testing.T) {
+	p := &Parent{}
+	p.cfg.OnReports = func(fleet.NodeID, []rpc.CarrySaid) map[int]bool { return map[int]bool{1: true} }
+	c := newChild([]rpc.CarryItem{{Index: 1, Node: "first"}, {Index: 2, Node: "second"}}, nil)
+	valid := rpc.CarrySaid{Index: 1, State: rpc.DeliverAccepted}
+	invalid := rpc.CarrySaid{Index: 2, State: rpc.DeliverAccepted}
+
+	var failure Failure
+	fresh := p.handleReports(c, []rpc.CarrySaid{valid, invalid, invalid}, &failure)
+
+	if fresh != 1 || c.known[2] != noState {
+		t.Errorf("%d fresh targets and state %v of the rejected one, want 1 and none", fresh, c.known[2])
+	}
+	if failure.Invalid != 2 || failure.About != "second" {
+		t.Errorf("%d invalid reports about %q, want 2 about the second host", failure.Invalid, failure.About)
 	}
 }
 
@@ -57,9 +76,12 @@ func TestBusyParentKeepsItsChild(t *testing.T) {
 		items[i].Index = uint32(i)
 	}
 	cfg := ParentConfig{
-		Open:      func(context.Context, fleet.NodeID, *rpc.CarryOrder) (Stream, error) { return &steadyChild{items}, nil },
-		OnReports: func(fleet.NodeID, []rpc.CarrySaid) { time.Sleep(time.Minute) },
-		Pace:      &Pace{},
+		Open: func(context.Context, fleet.NodeID, *rpc.CarryOrder) (Stream, error) { return &steadyChild{items}, nil },
+		OnReports: func(fleet.NodeID, []rpc.CarrySaid) map[int]bool {
+			time.Sleep(time.Minute)
+			return nil
+		},
+		Pace: &Pace{},
 	}
 
 	synctest.Test(t, func(t *testing.T) {

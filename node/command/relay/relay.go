@@ -267,11 +267,12 @@ func (r *Relay) parentConfig(ctx context.Context, t *ticket.Ticket, up *upward) 
 	}
 	return ParentConfig{
 		Open: r.cfg.Open,
-		OnReports: func(_ fleet.NodeID, reports []rpc.CarrySaid) {
+		OnReports: func(_ fleet.NodeID, reports []rpc.CarrySaid) (rejected map[int]bool) {
 			if slices.ContainsFunc(reports, func(s rpc.CarrySaid) bool { return len(s.Result) > 0 }) {
 				r.cfg.At.Reach(failpoint.Forward, t.Command)
 			}
 			up.add(ctx, reports...)
+			return nil // only the leader verifies reports
 		},
 		Lost: unreached,
 		OnDetached: func(items []rpc.CarryItem) {

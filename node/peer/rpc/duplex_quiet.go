@@ -51,23 +51,27 @@ func (l Link) Quiet() bool { return l.d != nil && l.d.quietFor() > 0 }
 
 // Check returns how long ago the other machine last acknowledged a packet, or false if that is
 // unknown. It closes a quiet connection on which that was too long ago, because the kernel sends
-// no keepalive probes while it retransmits data.
+// no keepalive probes while it retransmits data. It saves the time for Acknowledged.
 func (l Link) Check() (silence time.Duration, ok bool) {
 	if l.d == nil {
 		return 0, false
 	}
-	if conn, is := l.d.conn.(watchable); is {
-		silence, ok = conn.Silence()
-	}
+	conn, ok := l.d.conn.(watchable)
 	if !ok {
 		return 0, false
 	}
+	silence, ok = conn.Silence()
+	if !ok {
+		return 0, false
+	}
+
 	if l.Quiet() && silence > duplexSilence {
 		go l.d.Close() //nolint:errcheck // the peer is gone, and closing TLS can block for seconds
 		return 0, false
 	}
 
-	l.d.acknowledged.Store(int64(time.Since(l.d.opened) - silence))
+	afterOpening := time.Since(l.d.opened) - silence
+	l.d.acknowledged.Store(int64(afterOpening))
 	return silence, true
 }
 
@@ -137,11 +141,18 @@ func (c *Client) Downlink(host fleet.NodeID) Link {
 // QuietDownlinks yields the quiet connections of hosts to this voter.
 func (c *Client) QuietDownlinks() iter.Seq2[fleet.NodeID, Link] {
 	return func(yield func(fleet.NodeID, Link) bool) {
+		// Copy the list, so that the caller's loop does not run under the lock.
 		c.mu.Lock()
-		all := slices.AppendSeq(make([]*peerConn, 0, len(c.reverse)), maps.Values(c.reverse))
+		all := make([]*peerConn, 0, len(c.reverse))
+		all = slices.AppendSeq(all, maps.Values(c.reverse))
 		c.mu.Unlock()
+
 		for _, pc := range all {
-			if l := (Link{pc.duplex}); l.Quiet() && !yield(pc.target.Node, l) {
+			link := Link{pc.duplex}
+			if !link.Quiet() {
+				continue
+			}
+			if !yield(pc.target.Node, link) {
 				return
 			}
 		}
