@@ -52,7 +52,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		// The same ciphertext under another name must not decrypt, and must not block other parameters.
 		define(definition.Parameter, "/app/taken", 0, sealed,
 			map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)})
-		read := func() (string, error) { return b.nodes["n4"].apps.Secret(t.Context(), "/app/password", 1) }
+		read := func() (string, error) { return b.nodes["n4"].paramEndpoint.Secret(t.Context(), "/app/password", 1) }
 		if _, err := read(); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("without a grant: %v", err)
 		}
@@ -65,7 +65,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			}
 		}
 		want("with a grant")
-		if value, err := b.nodes["n4"].apps.Secret(t.Context(), "/app/taken", 1); fleet.KindOf(err) != fleet.NotFound {
+		if value, err := b.nodes["n4"].paramEndpoint.Secret(t.Context(), "/app/taken", 1); fleet.KindOf(err) != fleet.NotFound {
 			t.Errorf("a secret under another name is read: %q, %v", value, err)
 		}
 		b.crash("n2")

@@ -132,8 +132,8 @@ func TestAssociationPauseAndRemoval(t *testing.T) {
 		f.remove(fleet.AssociationType, "a")
 		time.Sleep(3 * time.Second)
 		f.expectRuns("removed", "a 1", 0, f.nextDay)
-		if files, _ := f.stored("n2", "associations"); files != 1 || len(f.nodes["n2"].assignments.Status()) > 0 {
-			f.t.Errorf("%d files remain, want only the list; status: %+v", files, f.nodes["n2"].assignments.Status())
+		if files, _ := f.stored("n2", "associations"); files != 1 || len(f.nodes["n2"].associations.Status()) > 0 {
+			f.t.Errorf("%d files remain, want only the list; status: %+v", files, f.nodes["n2"].associations.Status())
 		}
 		f.expectRuns("put again", "a 1", 1, func() { f.activate("a", everyHost("a 1", nightly)) })
 	})

@@ -31,7 +31,7 @@ func NewLight(first *Node, cfg Config) (*Node, error) {
 func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
 	signed := report.Sign(n.self.Key())
 	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, admission.PeerOf)
-	n.orders.Answer(n.rpcServer)
+	n.commands.Answer(n.rpcServer)
 	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)
 	rpc.MethodInventory.Handle(n.rpcServer, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 		resp := &rpc.InventoryResponse{Signed: signed}
@@ -50,7 +50,7 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 		trust := n.Trust()
 		return &rpc.HeartbeatRequest{
 			Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: progress.At(voter, n.Voters()), Boot: n.boot,
-			Keys: n.ringKeys.Wanted(), Inventory: &digest, Assignments: n.assignments.Digest(), Unpacks: true, Regular: slices.Contains(n.beats.Regular(), voter),
+			Keys: n.ringKeys.Wanted(), Inventory: &digest, Assignments: n.associations.Digest(), Unpacks: true, Regular: slices.Contains(n.beats.Regular(), voter),
 		}
 	}
 	// The services already point to n.beats, so it is replaced in place.
@@ -80,6 +80,6 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 	})
 	go n.finish(n.startTransport())
 	n.life.Run("rpc", func(ctx context.Context) error { return n.rpcServer.Serve(ctx, n.transport.Listener(transport.RPC)) })
-	n.life.Run("agent", n.orders.Run)
+	n.life.Run("agent", n.commands.Run)
 	n.connectToVoters()
 }

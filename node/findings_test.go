@@ -180,7 +180,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		f.activate("web-ntp", everyHost("ntp", nightly))
 		f.activate("other", everyHost("other", nightly))
 		report := func(host string, status fleet.SyncStatus, missing int) {
-			rows := f.nodes[host].assignments.Status()
+			rows := f.nodes[host].associations.Status()
 			for i := range rows {
 				rows[i].Status, rows[i].Reason = string(status), "confidential"
 			}

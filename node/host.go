@@ -55,7 +55,7 @@ func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit,
 }
 
 // Runner runs this host's commands.
-func (n *Node) Runner() statemanager.Runner { return n.orders.Runner }
+func (n *Node) Runner() statemanager.Runner { return n.commands.Runner }
 
 // Version returns the version of the binary.
 func (n *Node) Version() string { return n.cfg.Version }
@@ -140,7 +140,7 @@ func (n *Node) CommittedState() *state.Store { return n.fleetView.CommittedState
 
 // Pending reports whether a command has no result yet on this host, and what it is waiting for.
 func (n *Node) Pending(command fleet.CommandID) (waiting string, pending bool) {
-	return n.orders.Runner.Pending(command)
+	return n.commands.Runner.Pending(command)
 }
 
 // Voters returns the voters listed in trust.json.
@@ -221,12 +221,12 @@ func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet
 
 // RecordingPolicies returns the recording policies that this host has stored.
 func (n *Node) RecordingPolicies() []association.Recording {
-	return n.assignments.RecordingPolicies()
+	return n.associations.RecordingPolicies()
 }
 
 // ConfirmRecordingPolicies asks the voters for the recording policies that cover this host now.
 func (n *Node) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
-	return n.assignments.ConfirmRecordingPolicies(ctx)
+	return n.associations.ConfirmRecordingPolicies(ctx)
 }
 
 // AddCollector registers an inventory collector. Components call it from their constructors.

@@ -434,17 +434,17 @@ func (k *killer) replay(id fleet.CommandID) {
 	k.t.Helper()
 	n, key := k.nodes[theHost], journal.Key{Command: id, Attempt: 1}
 	k.until("the host has done with it", func() bool {
-		e, ok := n.orders.Journal.Lookup(key)
+		e, ok := n.commands.Journal.Lookup(key)
 		return !ok || e.Finished != nil
 	})
-	e, ok := n.orders.Journal.Lookup(key)
+	e, ok := n.commands.Journal.Lookup(key)
 	store := k.nodes[k.awaitLeader("")].voter.Load().Store()
 	cmd := store.Command(id)
 	if !ok || e.Ticket == nil {
 		return // the command never arrived, or expired and was pruned
 	}
 	runs := k.ran(id, theHost)
-	a, err := n.orders.Deliver(k.t.Context(), runcmd.Delivery{
+	a, err := n.commands.Deliver(k.t.Context(), runcmd.Delivery{
 		Ticket: e.Ticket, Index: e.Index, Path: ticket.NewTree(cmd.Targets).Path(int(e.Index)),
 		Document: store.Content(cmd.Document), DocumentName: cmd.DocumentName, Parameters: cmd.Parameters,
 	})

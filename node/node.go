@@ -101,25 +101,25 @@ type Node struct {
 	ringLog   *slog.Logger
 
 	// Heartbeats, and what this host learns from them.
-	beats      *presence.Beats
-	clock      *presence.Clock
-	wallClocks *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
-	heard      *roster.Voters
-	view       *roster.View
-	seen       *presence.Table
-	nextRoot   *rootrecovery.Replacement
+	beats        *presence.Beats
+	clock        *presence.Clock
+	wallClocks   *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
+	heard        *roster.Voters
+	view         *roster.View
+	seen         *presence.Table
+	rootRecovery *rootrecovery.Replacement
 
 	// Commands, all parts, and the parts that services refer to.
-	orders      *receiver.Orders
-	direct      atomic.Bool // disables relays while this host leads, for comparisons in tests
-	parts       []part.Named
-	program     *upgradestep.Program
-	patches     *patch.Part
-	files       *filestore.Store
-	inventory   *inventory.Inventory
-	apps        *paramendpoint.Apps
-	accounts    *personalaccounts.Part
-	assignments *statemanager.Reconciler
+	commands      *receiver.Orders
+	direct        atomic.Bool // disables relays while this host leads, for comparisons in tests
+	parts         []part.Named
+	upgrades      *upgradestep.Program
+	patches       *patch.Part
+	files         *filestore.Store
+	inventory     *inventory.Inventory
+	paramEndpoint *paramendpoint.Apps
+	accounts      *personalaccounts.Part
+	associations  *statemanager.Reconciler
 }
 
 // cloneBeats is the number of heartbeat intervals for which a duplicate identity is remembered.
@@ -173,7 +173,7 @@ func New(cfg Config) (*Node, error) {
 		Now:         n.cfg.Now,
 		Logger:      n.log,
 	})
-	n.program = program.Of(n)
+	n.upgrades = program.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view = cmp.Or(cfg.view, roster.NewView(cfg.Now))
@@ -205,7 +205,7 @@ func (n *Node) build() error {
 	if err != nil {
 		return err
 	}
-	n.nextRoot = rootrecovery.Open(n.self)
+	n.rootRecovery = rootrecovery.Open(n.self)
 
 	gone, err := dir.Gone()
 	if err != nil {
@@ -249,7 +249,7 @@ func (n *Node) build() error {
 	}
 
 	// The parts must exist by now, because they provide plugins and RPC handlers.
-	n.orders, err = n.openOrders()
+	n.commands, err = n.openOrders()
 	if err != nil {
 		return err
 	}
@@ -322,8 +322,8 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Space:      n.space.Budget.Check,
 		UseReserve: n.space.UseReserve,
 		Plugins:    n.plugins(),
-		Secret:     n.apps.Secret,
-		Rollout:    n.assignments.Rollout,
+		Secret:     n.paramEndpoint.Secret,
+		Rollout:    n.associations.Rollout,
 		Personal:   n.accounts,
 		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,

@@ -31,31 +31,31 @@ var _ resource.Member = (*Node)(nil)
 func (n *Node) hostParts() []part.Named {
 	n.inventory = inventory.New(n, n.cfg.Inventory)
 	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
-	n.apps = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
-	n.assignments = statemanager.New(n, n.inventory)
+	n.paramEndpoint = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
+	n.associations = statemanager.New(n, n.inventory)
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.accounts = personalaccounts.New(n)
 	n.files = filestore.New(n)
 	n.files.NameOf = n.fleetView.DisplayName
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
-	n.patches.Pins = n.assignments.Pins
+	n.patches.Pins = n.associations.Pins
 	values := files.Values{
-		Record:    n.assignments.OwnRecord,
-		Groups:    n.assignments.HostGroups,
+		Record:    n.associations.OwnRecord,
+		Groups:    n.associations.HostGroups,
 		Table:     n.inventory.Table,
-		Parameter: n.apps.Parameter,
+		Parameter: n.paramEndpoint.Parameter,
 	}
 
 	parts := []part.Named{
-		{Name: "upgrade", Part: n.program},
+		{Name: "upgrade", Part: n.upgrades},
 		{Name: "inventory", Part: n.inventory},
-		{Name: "apps", Part: n.apps},
+		{Name: "apps", Part: n.paramEndpoint},
 		{Name: "stored files", Part: n.files},
 		{Name: "patches", Part: n.patches},
 		{Name: "hardening", Part: hardening.New(n, n.inventory, n.files)},
 		{Name: "software packages", Part: softwarepkg.New(n, n.inventory, n.files)},
 		{Name: "resources", Part: resource.New(n).WithValues(values).WithSnapshots(n.patches)},
-		{Name: "associations", Part: n.assignments},
+		{Name: "associations", Part: n.associations},
 		{Name: "personal accounts", Part: n.accounts},
 		{Name: "sessions", Part: sessions},
 		{Name: "file copies", Part: transfer.New(n, sessions.Admit)},

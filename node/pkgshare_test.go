@@ -22,7 +22,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		time.Sleep(time.Minute) // the hosts learn each other's addresses
 		shell := b.mustSend(c)
 		b.await(shell)
-		b.nodes[target].program.Unconfirmed.Store(true) // keeps the target from starting commands, so the scan stays pending
+		b.nodes[target].upgrades.Unconfirmed.Store(true) // keeps the target from starting commands, so the scan stays pending
 		req := ssm.SendCommandRequest{
 			DocumentName: patchspec.Document, InstanceIds: []string{string(b.id(target))},
 			Parameters: map[string][]string{"Operation": {patchspec.Scan}, "Via": {"gateway=" + string(b.id(peer))}},
@@ -55,7 +55,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 
 		testcheck.NoError(t, b.cancel(c, scan))
 		time.Sleep(time.Minute)
-		b.nodes[target].program.Unconfirmed.Store(false)
+		b.nodes[target].upgrades.Unconfirmed.Store(false)
 		b.await(scan)
 		denied("a finished command", ask(target, peer, scan, key))
 	})

@@ -113,7 +113,7 @@ func TestPacedStops(t *testing.T) {
 		}
 		b.until("no host waits any more", func() bool {
 			for _, n := range b.nodes {
-				if n.orders.Open() > 0 {
+				if n.commands.Open() > 0 {
 					return false
 				}
 			}
@@ -345,7 +345,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 		if b.ran(id, victim) != 0 || b.begun(id) != begun || b.row(id, victim).State != fleet.Terminated {
 			t.Errorf("%s ran %d times and is %s, %d began after the end; %v", victim, b.ran(id, victim), b.row(id, victim).State, b.begun(id)-begun, counts)
 		}
-		b.until("no host waits any more", func() bool { return b.nodes[victim].orders.Open() == 0 })
+		b.until("no host waits any more", func() bool { return b.nodes[victim].commands.Open() == 0 })
 	})
 }
 

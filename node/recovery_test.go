@@ -221,7 +221,7 @@ func TestRootKeyChanges(t *testing.T) {
 			}
 			change.API.Close()
 			confirmed, err := f.nodes[voter].localSocket().ConfirmRootKey(fleet.ConfirmRootKeyRequest{Key: change.Key().Text()})
-			if n := f.nodes[voter]; err != nil || n.nextRoot.Approve(n.self.Key()).Approval != nil {
+			if n := f.nodes[voter]; err != nil || n.rootRecovery.Approve(n.self.Key()).Approval != nil {
 				f.t.Fatalf("%+v is approved at once, or %v", confirmed, err)
 			}
 			f.advanceClocks(fleet.RootKeyWait)

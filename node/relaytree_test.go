@@ -26,7 +26,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 
 		carried := func() (orders int64) {
 			for _, n := range b.nodes {
-				orders += n.orders.Carried()
+				orders += n.commands.Carried()
 			}
 			return orders
 		}
@@ -115,7 +115,7 @@ func TestPacedThroughRelays(t *testing.T) {
 		}
 		b.until("the hosts know that their results are in the log", func() bool {
 			for _, n := range b.nodes {
-				for _, e := range n.orders.Journal.Entries() {
+				for _, e := range n.commands.Journal.Entries() {
 					if e.Acknowledged == 0 {
 						return false
 					}

@@ -25,7 +25,7 @@ func TestReplayedTickets(t *testing.T) {
 			t.Fatalf("the command: %v", counts)
 		}
 		key := journal.Key{Command: id, Attempt: 1}
-		e, ok := b.nodes[theHost].orders.Journal.Lookup(key)
+		e, ok := b.nodes[theHost].commands.Journal.Lookup(key)
 		if !ok {
 			t.Fatal("the host's journal does not have the command")
 		}
@@ -38,7 +38,7 @@ func TestReplayedTickets(t *testing.T) {
 		bring := func(when, name string, d runcmd.Delivery, want ...runcmd.State) {
 			t.Helper()
 			b.until(name+" knows the time", func() bool { _, ok := b.nodes[name].clock.FleetTime(); return ok })
-			a, err := b.nodes[name].orders.Deliver(t.Context(), d)
+			a, err := b.nodes[name].commands.Deliver(t.Context(), d)
 			good := false
 			for _, s := range want {
 				good = good || a.State == s
@@ -76,7 +76,7 @@ func TestReplayedTickets(t *testing.T) {
 		b.crash(theHost) // a restart prunes the journal
 		b.start(theHost)
 		b.ready(theHost)
-		b.until("the journal has forgotten the command", func() bool { _, ok := b.nodes[theHost].orders.Journal.Lookup(key); return !ok })
+		b.until("the journal has forgotten the command", func() bool { _, ok := b.nodes[theHost].commands.Journal.Lookup(key); return !ok })
 		bring("when it is forgotten", theHost, caught, refused)
 		time.Sleep(time.Minute)
 		for name := range b.hosts {
@@ -87,7 +87,7 @@ func TestReplayedTickets(t *testing.T) {
 		other := newSimulation(t, 1, 0)
 		defer other.stopAll()
 		other.until("the time", func() bool { _, ok := other.nodes["n1"].clock.FleetTime(); return ok })
-		if a, err := other.nodes["n1"].orders.Deliver(t.Context(), caught); err != nil || a.State != refused || len(a.Result) > 0 {
+		if a, err := other.nodes["n1"].commands.Deliver(t.Context(), caught); err != nil || a.State != refused || len(a.Result) > 0 {
 			t.Errorf("to a host of another fleet: %+v, %v", a, err)
 		}
 		if n := other.ran(id, "n1"); n != 0 {

@@ -19,7 +19,7 @@ func (n *Node) buildRPC() {
 	n.rpcServer = s
 
 	// Methods served by every host.
-	n.orders.Answer(s)
+	n.commands.Answer(s)
 	rpc.MethodListed.Handle(s, n.gossipRing.AnswerListed)
 	rpc.MethodDialBack.Handle(s, n.linkProbe.DialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(n.handleTrust))
@@ -75,7 +75,7 @@ func (n *Node) handleInstallQuorum(ctx context.Context, _ identity.Peer, req *rp
 // handleHeld reports the versions of associations and parameters that this host has kept from before
 // the fleet was restored from a backup.
 func (n *Node) handleHeld(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
-	return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
+	return &rpc.HeldResponse{Associations: n.associations.Held(), Parameters: n.paramEndpoint.Held()}, nil
 }
 
 // getBlob streams a locally stored blob.

@@ -43,7 +43,7 @@ func (n *Node) Start(context.Context) error {
 	}
 
 	n.addressWatch.DetectMove(n.life.Context())
-	n.life.Run("agent", n.orders.Run)
+	n.life.Run("agent", n.commands.Run)
 	n.connectToVoters()
 	n.life.Run("disk", n.space.Run)
 	n.life.Run("gossip", n.gossipRing.Run)
@@ -110,7 +110,7 @@ func (n *Node) startTransport() (end func()) {
 func (n *Node) finish(endTransport func()) {
 	n.life.Finish(endTimeout, func() {
 		endTransport()
-		if err := errors.Join(n.rpc.Close(), n.transport.Close(), n.orders.Journal.Close()); err != nil {
+		if err := errors.Join(n.rpc.Close(), n.transport.Close(), n.commands.Journal.Close()); err != nil {
 			n.log.Warn("cannot close all resources during shutdown", "err", err)
 		}
 	})
@@ -141,7 +141,7 @@ func (n *Node) Ready() <-chan struct{} { return n.life.Ready() }
 
 // Restart is closed when the binary has been replaced and the agent should exit so that the
 // new one starts.
-func (n *Node) Restart() <-chan struct{} { return n.program.Restart() }
+func (n *Node) Restart() <-chan struct{} { return n.upgrades.Restart() }
 
 // Done is closed when the host has stopped.
 func (n *Node) Done() <-chan struct{} { return n.life.Done() }

@@ -179,7 +179,7 @@ func (f *stateFleet) pause(name string, paused bool) {
 
 // row returns what a host reports about an association, or the zero value.
 func (f *stateFleet) row(host, name string) inventoryspec.Association {
-	for _, row := range f.nodes[host].assignments.Status() {
+	for _, row := range f.nodes[host].associations.Status() {
 		if row.Name == name {
 			return row
 		}

@@ -201,8 +201,8 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			f.expectRuns("undoing "+step.undone, step.script, 0, f.nextDay)
 			for name, n := range f.nodes {
-				if *n.assignments.Digest() != fleet.Sum(want[n.ID()].List) {
-					f.t.Errorf("undoing %s: %s has %+v", step.undone, name, n.assignments.Status())
+				if *n.associations.Digest() != fleet.Sum(want[n.ID()].List) {
+					f.t.Errorf("undoing %s: %s has %+v", step.undone, name, n.associations.Status())
 				}
 			}
 			if got := f.staleWarning(); !strings.Contains(got, "list older than the current one") {

@@ -441,14 +441,14 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 				b.start(name)
 				b.ready(name)
 				if name == "n3" {
-					b.nodes[name].program.Unconfirmed.Store(true)
+					b.nodes[name].upgrades.Unconfirmed.Store(true)
 				}
 			}
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.BaseLevel {
 				t.Errorf("level %d while the upgrade of n3 can still be rolled back", got)
 			}
-			b.nodes["n3"].program.Unconfirmed.Store(false)
+			b.nodes["n3"].upgrades.Unconfirmed.Store(false)
 			time.Sleep(time.Minute)
 			if got := level(b, "n1"); got != entry.MaxLevel {
 				t.Errorf("level %d after the upgrade was confirmed, want %d", got, entry.MaxLevel)
