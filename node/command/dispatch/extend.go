@@ -176,6 +176,7 @@ func (f *follower) notAttempted(store *state.Store, c *fleet.Command) (indexes [
 		return nil
 	}
 
+	knowsWhoWasOnline := f.watchedDeadlineAsFollower(c)
 	for row := range store.EachInvocation(c.ID) {
 		if row.State != fleet.Pending {
 			continue
@@ -183,9 +184,31 @@ func (f *follower) notAttempted(store *state.Store, c *fleet.Command) (indexes [
 		if h := f.host(row.Index); h.attempted || h.held {
 			continue
 		}
-		if _, connected := f.d.cfg.Connected(c.Targets[row.Index]); connected {
+
+		node := c.Targets[row.Index]
+		if knowsWhoWasOnline && !f.d.onlineSince(node, c.OnlineBy()) {
+			continue // no leader could have reached it in time
+		}
+		if _, connected := f.d.cfg.Connected(node); connected {
 			indexes = append(indexes, row.Index)
 		}
 	}
 	return indexes
+}
+
+// watchedDeadlineAsFollower reports whether this voter became the leader after c's deadline, but
+// was reachable at that time. A younger connection then means that its host was offline. Otherwise
+// the cause may be this voter, which was down, cut off or too busy.
+func (f *follower) watchedDeadlineAsFollower(c *fleet.Command) bool {
+	if f.d.since.UnixNano() <= c.OnlineBy() {
+		return false
+	}
+
+	witnesses := 0
+	for _, node := range c.Targets {
+		if f.d.onlineSince(node, c.OnlineBy()) {
+			witnesses++
+		}
+	}
+	return witnesses > 1 // one could be this voter, which counts as connected even while it is cut off
 }

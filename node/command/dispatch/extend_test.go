@@ -117,9 +117,9 @@ func TestLateLeader(t *testing.T) {
 		want        endings
 	}{
 		{"just before the deadline", entry.ExtendLevel, "100%", 59 * time.Second, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
-		{"after the deadline", entry.ExtendLevel, "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotAttempted: 1, fleet.ReasonNotDelivered: 1}},
-		{"with rate control", entry.ExtendLevel, "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotAttempted: 1, fleet.ReasonNotDelivered: 1}},
-		{"after the limit", entry.ExtendLevel, "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 3, fleet.ReasonNotDelivered: 1}},
+		{"after the deadline", entry.ExtendLevel, "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"with rate control", entry.ExtendLevel, "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the limit", entry.ExtendLevel, "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 2, fleet.ReasonNotDelivered: 2}},
 		{"with older voters", entry.ExtendLevel - 1, "100%", 3 * time.Minute, endings{fleet.ReasonNotDelivered: 4}},
 	} {
 		simulate(t, tc.name, 4, func(_ *testing.T, w *world) {
@@ -134,6 +134,19 @@ func TestLateLeader(t *testing.T) {
 			w.wantEndings(hosts.leader(), c, tc.want)
 		})
 	}
+}
+
+// A voter that was cut off at the deadline cannot tell which hosts were online, so it blames none.
+func TestLeaderThatWasCutOffAtTheDeadline(t *testing.T) {
+	simulate(t, "only its own host was connected", 3, func(_ *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		hosts.connects[1] = 2 * time.Minute
+		hosts.connects[2] = 2 * time.Minute
+
+		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = "100%" })
+		time.Sleep(3 * time.Minute)
+		w.wantEndings(hosts.leader(), c, endings{ranInTime: 1, fleet.ReasonNotAttempted: 2})
+	})
 }
 
 // The leader delivers to one host at a time, and needs seven seconds for each.
