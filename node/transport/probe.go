@@ -54,14 +54,18 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 		return 0, fleet.Errorf(fleet.Invalid, "probe size must be %d to %d bytes, not %d", probeHead, MaxProbe, size)
 	}
 
-	ask := newProbeRequest(size, fresh)
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) }) // interrupts the read below
 	defer stop()
 
 	const tries, timeout = 3, 700 * time.Millisecond
 	buf := make([]byte, maxDatagram)
+	var probes []sentProbe
 	for range tries {
+		// Each try has its own nonce, because on a slow link the answer is to an earlier one.
+		ask := newProbeRequest(size, fresh)
 		sent := time.Now()
+		probes = append(probes, sentProbe{ask, sent})
+
 		if _, err := conn.WriteTo(ask, to); err != nil {
 			return 0, fmt.Errorf("send a probe of %d bytes to %s: %w", size, to, err)
 		}
@@ -78,8 +82,10 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 				// An ICMP port unreachable message surfaces as a read error.
 				return 0, fleet.Errorf(fleet.Unavailable, "%s did not answer a UDP probe: %w", to, err)
 			}
-			if answersProbe(buf[:n], ask) {
-				return time.Since(sent), nil
+			for _, probe := range probes {
+				if answersProbe(buf[:n], probe.request) {
+					return time.Since(probe.at), nil
+				}
 			}
 		}
 	}
@@ -88,6 +94,11 @@ func ProbeUDP(ctx context.Context, conn net.PacketConn, to net.Addr, size int, f
 		return 0, context.Cause(ctx)
 	}
 	return 0, fleet.Errorf(fleet.Unavailable, "no answer from %s to %d packets of %d bytes", to, tries, size)
+}
+
+type sentProbe struct {
+	request []byte
+	at      time.Time
 }
 
 // newProbeRequest returns a probe of size bytes with a random nonce.

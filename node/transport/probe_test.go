@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
@@ -127,5 +129,46 @@ func TestProbesCannotAmplify(t *testing.T) {
 		case <-time.After(10 * time.Second):
 			t.Errorf("%s did not pass", name)
 		}
+	}
+}
+
+// delayedAnswers answers each probe after a delay, in virtual time.
+type delayedAnswers struct {
+	net.PacketConn
+	delay    time.Duration
+	answers  chan []byte
+	deadline time.Time
+}
+
+func (c *delayedAnswers) WriteTo(probe []byte, _ net.Addr) (int, error) {
+	answer := bytes.Clone(probe)
+	answer[probeKindAt] = probeAnswer
+	time.AfterFunc(c.delay, func() { c.answers <- answer })
+	return len(probe), nil
+}
+
+func (c *delayedAnswers) SetReadDeadline(t time.Time) error {
+	c.deadline = t
+	return nil
+}
+
+func (c *delayedAnswers) ReadFrom(b []byte) (int, net.Addr, error) {
+	select {
+	case answer := <-c.answers:
+		return copy(b, answer), nil, nil
+	case <-time.After(time.Until(c.deadline)):
+		return 0, nil, os.ErrDeadlineExceeded
+	}
+}
+
+func TestProbeTimesAnAnswerThatArrivesAfterARetry(t *testing.T) {
+	for _, delay := range []time.Duration{100 * time.Millisecond, 800 * time.Millisecond, 1600 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			conn := &delayedAnswers{delay: delay, answers: make(chan []byte, 3)}
+			took, err := ProbeUDP(t.Context(), conn, &net.UDPAddr{}, 64, false)
+			if took != delay || err != nil {
+				t.Errorf("got a round trip of %s and error %v, want %s", took, err, delay)
+			}
+		})
 	}
 }
