@@ -245,7 +245,22 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 
 	holdErr := finishHolds()
 	p.env.Say("undone versions stay on hold until: fleet patch release SET")
+	p.warnOfUnplannedHosts()
 	return cmp.Or(downgradeErr, holdErr)
+}
+
+// warnOfUnplannedHosts names the hosts that an undo has left out. The reasons were printed before
+// the plan, but the counts at the end would suggest that every host is repaired.
+func (p *patchView) warnOfUnplannedHosts() {
+	var names []string
+	for _, h := range p.Sorted() {
+		if h.Report == nil || h.Report.Plan == nil {
+			names = append(names, h.Name)
+		}
+	}
+	if len(names) > 0 {
+		p.env.Say("warning: nothing was undone on " + nodeset.Fold(names) + ", which may still be broken; repeat this command when they are back or fixed")
+	}
 }
 
 // holdPatience is how long the repair of the changed hosts waits for the other hosts' holds. A host
