@@ -167,7 +167,8 @@ func (c *Control) noQuorumError(ctx context.Context, cause error) error {
 
 	voters, reachable, unreachable := c.countVoters(view)
 	if len(unreachable) == 0 {
-		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).WithHint("try again in a moment")
+		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).
+			WithHint("try again in a moment; if this recurs, the voters may be too far apart or too busy: raise their raft-multiplier")
 	}
 	return errNoMajority(voters, reachable, unreachable)
 }
