@@ -18,7 +18,11 @@ import (
 func TestComplianceEvidence(t *testing.T) {
 	testcheck.Long(t)
 	dir := ""
-	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
+	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) {
+		dir = o.Dir
+		o.Inventory = true
+		o.InventoryTypes = []string{"AWS:InstanceInformation", "AWS:PatchSummary", "AWS:PatchCompliance", "AWS:File"}
+	})
 	run := func(code int, pattern string, args ...string) string {
 		t.Helper()
 		got, out, stderr := w.runOutput(t, args...)

@@ -21,7 +21,11 @@ import (
 func TestPatchStatus(t *testing.T) {
 	testcheck.Long(t)
 	dir := ""
-	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) { o.Inventory, dir = true, o.Dir })
+	w, _ := startFleet(t, 3, 1, func(o *devfleet.Options) {
+		dir = o.Dir
+		o.Inventory = true
+		o.InventoryTypes = []string{"AWS:InstanceInformation", "AWS:PatchSummary", "AWS:PatchCompliance", "Fleet:PatchChange"}
+	})
 	run := func(code int, pattern string, args ...string) {
 		t.Helper()
 		if got, out, stderr := w.runOutput(t, args...); got != code || !regexp.MustCompile(pattern).MatchString(out+stderr) {
