@@ -5,7 +5,8 @@ package raftfsm
 //
 // The log does not show which hosts those are, so the other voters cannot check the leader's reason.
 // They enforce a limit instead, which follows from signed data alone. A stolen leader can therefore
-// start a command as late as extendWithin after it was sent, but no later.
+// start a command as late as extendWithin after it was sent, but no later. With rate control, an
+// extension does not move the start deadline, and that is the limit.
 
 import (
 	"fmt"
@@ -20,8 +21,8 @@ const (
 	// extendStep is the time that is left for delivery directly after an extension.
 	extendStep = time.Minute
 
-	// extendWithin limits all extensions, counted from when the command was sent. A delivery timeout
-	// of this length already leaves room for fleet's delays, and is never extended.
+	// extendWithin limits the extensions of a command without rate control, counted from when it was
+	// sent. A delivery timeout of this length already leaves room for fleet's delays.
 	extendWithin = 5 * time.Minute
 )
 
@@ -65,7 +66,8 @@ func ToleratesDelay(v state.View, c *fleet.Command) bool {
 func extensionLimit(v state.View, c *fleet.Command) int64 {
 	limit := c.Created + int64(extendWithin)
 	if c.Staged() {
-		limit = min(limit, c.NotAfter)
+		// Its hosts wait for their turn, so a late delivery starts none later than it could anyway.
+		limit = c.NotAfter
 	}
 	if run := v.Execution(c.Execution); run != nil {
 		cutoff := run.Step(c.ID).NotAfter

@@ -51,6 +51,28 @@ func TestExtensionLimits(t *testing.T) {
 	}
 }
 
+// The ticket of a rate-controlled command is valid until the start deadline in any case.
+func TestExtensionLimitUnderRateControl(t *testing.T) {
+	w := newWorld(t)
+	w.level()
+	w.hosts(3)
+	sent := w.must(w.rateControlled(1, "1", "0")).(*fleet.Command)
+
+	w.now = sent.NotAfter - 10*second
+	if w.now < sent.Created+int64(extendWithin) {
+		t.Fatal("the start deadline is too early for this test")
+	}
+	c := w.must(w.extend(sent.ID)).(*fleet.Command)
+	if c.ReachBy() != sent.NotAfter || c.NotAfter != sent.NotAfter {
+		t.Errorf("got the deadlines %d and %d, want %d", c.ReachBy(), c.NotAfter, sent.NotAfter)
+	}
+	_, err := restore(snapshotOf(t, w.fsm))
+	testcheck.NoError(t, err)
+
+	w.now += second
+	w.refused(w.extend(sent.ID), fleet.Conflict)
+}
+
 // The operator has been told that the expired target will not start.
 func TestNoExtensionAfterATargetExpired(t *testing.T) {
 	w := newWorld(t)

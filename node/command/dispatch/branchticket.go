@@ -25,11 +25,15 @@ type branchTicket struct {
 }
 
 func (d *Dispatcher) newBranchTicket(c *fleet.Command, signed []byte) branchTicket {
-	// Reserve the end of the delivery time for direct delivery. The deadline is in fleet time
-	// (cfg.Now), whereas the cutoff is for timers, and so uses the local clock.
+	return branchTicket{cmd: c, signed: signed, cutoff: d.branchCutoff(c)}
+}
+
+// branchCutoff reserves the end of the delivery time for direct delivery. The deadline is in fleet
+// time (cfg.Now), whereas the cutoff is for timers, and so uses the local clock.
+func (d *Dispatcher) branchCutoff(c *fleet.Command) time.Time {
 	left := time.Unix(0, c.ReachBy()).Sub(d.cfg.Now())
 	reserve := min(directReserve, left/2)
-	return branchTicket{cmd: c, signed: signed, cutoff: time.Now().Add(left - reserve)}
+	return time.Now().Add(left - reserve)
 }
 
 // renewTicket replaces fan.ticket if the delivery deadline has been extended.
@@ -39,7 +43,8 @@ func (fan *fanout) renewTicket(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithDeadline(ctx, fan.ticket.cutoff)
+	// The extension moves the cutoff too. On a busy leader, the old one may already have passed.
+	ctx, cancel := context.WithDeadline(ctx, fan.d.branchCutoff(current))
 	defer cancel()
 	signed, err := fan.d.cfg.Collect(ctx, current)
 	if err != nil {

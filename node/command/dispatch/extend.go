@@ -34,6 +34,11 @@ const (
 	// must have time to arrive, because a host that receives a late order refuses the command for good.
 	extendAhead = 25 * time.Second
 
+	// deliveryPatience is how long after its last delivery a rate-controlled command is extended for
+	// hosts that were tried, and did not answer. Its extensions are otherwise limited only by its start
+	// deadline, so one hung agent could keep it open for hours.
+	deliveryPatience = 4 * time.Minute
+
 	// maxRenewals is how often one leader renews a target's release. Otherwise a host that is connected
 	// but never answers could keep its concurrency slot for as long as the command lasts.
 	maxRenewals = 4
@@ -72,6 +77,10 @@ func (f *follower) planExtension(todo *agenda, c *fleet.Command, index uint32, n
 	h := f.hosts[index]
 	if h.refusal != "" || h.held {
 		return // the delay is not the leader's
+	}
+	deliveriesStalled := now.Sub(f.lastDelivery) >= deliveryPatience
+	if c.Staged() && h.attempted && deliveriesStalled {
+		return
 	}
 	if !todo.extend {
 		todo.extend = f.d.onlineSince(c.Targets[index], c.OnlineBy())
@@ -165,9 +174,10 @@ func (f *follower) needsRenewal(c *fleet.Command, row *fleet.Invocation, now int
 	return f.d.onlineSince(c.Targets[row.Index], startBy)
 }
 
-// wasSent reports whether the order left the leader.
-func (o outcome) wasSent() bool {
-	return !errors.Is(o.err, errNotSent) && !errors.Is(o.err, errBehind)
+// wasSentDirectly reports whether the leader itself sent the order to the host. If a relay fails, it
+// is unknown whether anyone tried.
+func (o outcome) wasSentDirectly() bool {
+	return !o.relayed && !errors.Is(o.err, errNotSent)
 }
 
 // notAttempted returns the pending targets that are online, and that this leader never got to.

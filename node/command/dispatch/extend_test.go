@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/command/relay"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -20,6 +21,7 @@ type punctualHosts struct {
 	w        *world
 	connects map[int]time.Duration // when each host comes online; by default, at the beginning
 	latency  time.Duration         // how long a delivery takes
+	stalls   map[int]time.Duration // until when each host is connected, but does not answer
 }
 
 // reasonLateOrder is the reason of a punctual host's refusal.
@@ -27,7 +29,7 @@ const reasonLateOrder = "late order"
 
 func newPunctualHosts(w *world, level uint32) *punctualHosts {
 	w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: level})
-	return &punctualHosts{w: w, connects: map[int]time.Duration{}}
+	return &punctualHosts{w: w, connects: map[int]time.Duration{}, stalls: map[int]time.Duration{}}
 }
 
 func (p *punctualHosts) connected(node fleet.NodeID) (time.Duration, bool) {
@@ -36,7 +38,8 @@ func (p *punctualHosts) connected(node fleet.NodeID) (time.Duration, bool) {
 }
 
 func (p *punctualHosts) deliver(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-	if !sleep.For(ctx, p.latency) {
+	stall := max(0, p.stalls[p.w.hosts[node]]-p.w.now())
+	if !sleep.For(ctx, stall+p.latency) {
 		return nil, ctx.Err()
 	}
 	if _, online := p.connected(node); !online {
@@ -120,6 +123,7 @@ func TestLateLeader(t *testing.T) {
 		{"after the deadline", entry.ExtendLevel, "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
 		{"with rate control", entry.ExtendLevel, "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
 		{"after the limit", entry.ExtendLevel, "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the limit, with rate control", entry.ExtendLevel, "1", 6 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
 		{"with older voters", entry.ExtendLevel - 1, "100%", 3 * time.Minute, endings{fleet.ReasonNotDelivered: 4}},
 	} {
 		simulate(t, tc.name, 4, func(_ *testing.T, w *world) {
@@ -169,6 +173,46 @@ func TestBusyLeader(t *testing.T) {
 			w.wantEndings(d, c, tc.want)
 		})
 	}
+}
+
+// Under rate control, deliveries continue for as long as they make progress.
+func TestSlowDeliveryUnderRateControl(t *testing.T) {
+	simulate(t, "overloaded hosts answer over nine minutes", 10, func(_ *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		for i := range 10 {
+			hosts.stalls[i] = time.Duration(i) * time.Minute
+		}
+		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = "1" })
+		w.wantEndings(hosts.leader(), c, endings{ranInTime: 10})
+	})
+
+	simulate(t, "a host that is connected but never answers", 10, func(t *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		hosts.stalls[3] = 24 * time.Hour
+		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = "1" })
+		w.wantEndings(hosts.leader(), c, endings{ranInTime: 9, fleet.ReasonNotDelivered: 1})
+
+		if waited := time.Duration(w.store().Command(c.ID).ReachBy() - c.Created); waited > 5*time.Minute {
+			t.Errorf("the leader tried for %s", waited)
+		}
+	})
+}
+
+// A relay's failure says nothing about the host, so it does not count as an attempt.
+func TestFailedRelayIsNoAttempt(t *testing.T) {
+	simulate(t, "", 4, func(_ *testing.T, w *world) {
+		hosts := newPunctualHosts(w, entry.ExtendLevel)
+		d := hosts.leader()
+		d.slots = make(chan struct{}) // the leader never has time for a direct delivery
+		d.cfg.Tree = &TreeConfig{
+			Direct: 1,
+			Fit:    func() func(fleet.NodeID) bool { return func(fleet.NodeID) bool { return true } },
+			Open: func(context.Context, fleet.NodeID, *rpc.CarryOrder) (relay.Stream, error) {
+				return nil, errors.New("overloaded")
+			},
+		}
+		w.wantEndings(d, w.send(1), endings{fleet.ReasonNotAttempted: 4})
+	})
 }
 
 func TestOnlyTheLeadersDelayExtends(t *testing.T) {

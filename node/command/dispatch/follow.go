@@ -41,6 +41,7 @@ type follower struct {
 	ticketBackoff time.Duration // delay between attempts to get a ticket
 	ticketRetryAt time.Time     // time of the next attempt
 	turnAt        time.Time     // when to release the next targets; zero if none are ready
+	lastDelivery  time.Time     // when a host last accepted the command, or this leader began to deliver it
 	heldBack      int           // staged targets that the last step had to skip, such as members of a busy cluster
 
 	fanout      *fanout // nil if all deliveries are direct
@@ -56,7 +57,13 @@ type follower struct {
 func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	lead := ctx // for the relay tree, which outlives the follower
 	ctx, cancel := context.WithCancel(ctx)
-	f := &follower{d: d, hosts: map[uint32]*host{}, ticketBackoff: firstRetry, outcomes: make(chan outcome, maxPerCommand)}
+	f := &follower{
+		d:             d,
+		hosts:         map[uint32]*host{},
+		ticketBackoff: firstRetry,
+		lastDelivery:  d.cfg.Now(),
+		outcomes:      make(chan outcome, maxPerCommand),
+	}
 	defer f.wg.Wait()
 	defer f.endFanout(id)
 	defer cancel()

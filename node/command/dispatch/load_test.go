@@ -10,6 +10,7 @@ import (
 	"fleet/node/command/relay"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/trust/ticket"
 	"fleet/raftfsm/entry"
 )
 
@@ -99,6 +100,36 @@ func TestRelaysAfterAnExtension(t *testing.T) {
 
 		if len(f.tried) != 1 || !f.tried[unconnected] {
 			t.Errorf("the leader delivered to %d hosts itself, want only the unconnected one", len(f.tried))
+		}
+	})
+}
+
+// The relays keep their branches if the extended ticket is signed only after the original cutoff.
+func TestRelaysAfterASlowExtension(t *testing.T) {
+	testcheck.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		f := newForest(t, 625)
+		f.cpu.cost = 35 * time.Millisecond
+		f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.ExtendLevel})
+		c := f.send(1)
+
+		time.Sleep(time.Minute - extendAhead - time.Second)
+		stop := f.lead(func(cfg *Config) {
+			cfg.Connected = func(fleet.NodeID) (time.Duration, bool) { return time.Hour, true }
+			collect := cfg.Collect
+			cfg.Collect = func(ctx context.Context, c *fleet.Command) (*ticket.Signed, error) {
+				if c.ExtendedTo != 0 && !pauseFor(ctx, extendAhead/2+time.Second) {
+					return nil, ctx.Err()
+				}
+				return collect(ctx, c)
+			}
+		})
+		f.finish(c, fleet.Success)
+		time.Sleep(time.Minute)
+		stop()
+
+		if len(f.tried) != 0 {
+			t.Errorf("the leader delivered to %d hosts itself, want none", len(f.tried))
 		}
 	})
 }

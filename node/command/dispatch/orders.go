@@ -47,7 +47,7 @@ type host struct {
 	// What the leader has sent.
 	busy      bool   // an order is in flight
 	stop      func() // cancels the order in flight
-	attempted bool   // an order was sent to the host or its relay
+	attempted bool   // the host answered an order, or was sent one directly
 	held      bool   // the last order that was due had to wait; see Config.Hold and Config.Apart
 	renewals  int    // how often its release was renewed
 	sentTrust uint32 // newest trust.json version sent to the host

@@ -42,8 +42,11 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 
 	now := f.d.cfg.Now()
 	answered := f.recordResponse(ctx, c, h, o)
+	if answered && !h.accepted && o.kind == orderDeliver {
+		f.lastDelivery = now
+	}
 	h.accepted = h.accepted || answered
-	h.attempted = h.attempted || o.wasSent()
+	h.attempted = h.attempted || answered || o.wasSentDirectly()
 	f.trackRelayMiss(c, h, o, answered)
 
 	if o.kind != h.kind {
