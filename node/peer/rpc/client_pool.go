@@ -39,8 +39,11 @@ type peerConn struct {
 	calls   int       // calls that are using or waiting for the connection
 	uses    int       // calls so far
 	retired bool      // not in Client.conns or reverse: closed when the last call is done
-	suspect bool      // a call on this reverse connection got no response, so it may be half open
 	closed  bool
+
+	// Also guarded by Client.mu; see isSuspect.
+	unanswered     bool   // the last call on this reverse connection got no response
+	receivedBefore uint64 // the segments that had arrived by then
 }
 
 // acquireConn returns a connection to a target, and whether it was already in the pool. The caller must

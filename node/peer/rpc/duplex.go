@@ -63,6 +63,7 @@ type duplex struct {
 
 	quiet        atomic.Int64 // time.Duration that is added to duplexPing and duplexSilence
 	wakes        atomic.Uint32
+	received     atomic.Uint64 // the number of segments read
 	opened       time.Time
 	acknowledged atomic.Int64 // the time that Link.Check last found, as a time.Duration since opened
 
@@ -115,6 +116,8 @@ func (d *duplex) readSegment() error {
 	if _, err := io.ReadFull(d.conn, payload); err != nil {
 		return err
 	}
+
+	d.received.Add(1)
 	return d.receive(kind, number, payload)
 }
 

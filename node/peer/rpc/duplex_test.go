@@ -119,6 +119,21 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials", got)
 		}
 	})
+	runSimulated(t, "a host that was slow once is not dialled after its next heartbeat", func(t *testing.T) {
+		p := newDuplexPair(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := MethodInstallQuorum.Call(ctx, p.voter, atHost, &InstallQuorumRequest{}); err == nil {
+			t.Fatal("the host answered")
+		}
+
+		p.beat(t)
+		if pc := p.voter.acquireReverseConn(nodeB, unlessSuspect); pc == nil {
+			t.Error("the voter still prefers other routes to the host's connection")
+		} else {
+			p.voter.release(pc)
+		}
+	})
 	runSimulated(t, "the method table applies", func(t *testing.T) {
 		p := newDuplexPair(t)
 		check := func(m Method, size int, want fleet.Kind) {

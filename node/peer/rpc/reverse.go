@@ -140,7 +140,7 @@ func (c *Client) acquireReverseConn(node fleet.NodeID, allowSuspect bool) *peerC
 	switch {
 	case pc == nil:
 		return nil
-	case pc.suspect && !allowSuspect:
+	case pc.isSuspect() && !allowSuspect:
 		return nil
 	case pc.broken():
 		c.retireLocked(pc, afterRunningCalls)
@@ -161,7 +161,23 @@ func (c *Client) noteOutcome(call context.Context, pc *peerConn, answered bool) 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pc.suspect = !answered
+	pc.unanswered = !answered
+	pc.receivedBefore = pc.segmentsReceived()
+}
+
+// isSuspect reports whether a connection may be half open: a call got no response, and nothing has
+// arrived since. A host that was only slow thus gets its route back. Otherwise an overload would
+// leave the voter dialing thousands of hosts for every call. Client.mu must be held.
+func (pc *peerConn) isSuspect() bool {
+	return pc.unanswered && pc.segmentsReceived() == pc.receivedBefore
+}
+
+// segmentsReceived returns 0 unless pc is a duplex connection.
+func (pc *peerConn) segmentsReceived() uint64 {
+	if pc.duplex == nil {
+		return 0
+	}
+	return pc.duplex.received.Load()
 }
 
 // Reversed lists the hosts that keep a connection open to this one.

@@ -3,7 +3,7 @@ package rpc
 // This file chooses how a quorum member (a Raft voter) reaches a host. There are three routes:
 //
 //   - Reverse: a connection that the host has opened to this member (reverse.go). It is marked as
-//     "suspect" after a call on it gets no response, because it may be half open.
+//     "suspect" from when a call on it gets no response until the host is heard again.
 //   - Dial: a connection from this member to the host, which a firewall may block.
 //   - Relay: another member forwards the call over its own reverse connection (relay.go).
 //
