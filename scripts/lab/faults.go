@@ -74,7 +74,7 @@ func (l *Lab) changeCutSet(verb string, directions ...direction) {
 	l.t.Helper()
 	var list []string
 	for _, d := range directions {
-		list = append(list, fmt.Sprintf("%q . %q", d.from.name, d.to.name))
+		list = append(list, fmt.Sprintf("%q . %q", d.from.bridgePort(), d.to.bridgePort()))
 	}
 	if len(list) > 0 {
 		script := fmt.Sprintf("%s element bridge lab cut { %s }\n", verb, strings.Join(list, ", "))

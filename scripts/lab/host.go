@@ -24,6 +24,7 @@ type Host struct {
 	mu      sync.Mutex // guards:
 	bootPID int        // PID of the process that booted the host; 0 if it is off
 	count   int        // counter for log file names
+	slowTap string     // the device that connects the host to the lab's bridge after Degrade
 }
 
 // Name returns the host name.
@@ -197,6 +198,7 @@ func (h *Host) PowerOff() {
 	h.lab.waitFor(h.name+" to be off", func() bool { return len(h.processes(nil)) == 0 })
 	h.mu.Lock()
 	h.bootPID = 0
+	h.slowTap = ""
 	h.mu.Unlock()
 
 	// Delete the link explicitly, because traffic in flight can keep the namespace alive for minutes.

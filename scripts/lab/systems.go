@@ -6,6 +6,7 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -52,7 +53,8 @@ func (l *Lab) addTap(name, bridge string) {
 var links atomic.Int64 // numbers the devices of Degrade
 
 // Degrade delays each packet to and from a host, give or take a tenth, and drops a percentage of
-// them. It lasts until the next call, or until the host is powered off.
+// them. It lasts until the next call, or until the host is powered off. A partition applies to
+// the host's current link, so call Degrade first.
 func (h *Host) Degrade(delay time.Duration, lossPercent float64) {
 	l := h.lab
 	l.t.Helper()
@@ -73,6 +75,17 @@ func (h *Host) Degrade(delay time.Duration, lossPercent float64) {
 		"wirefilter", "-d", fmt.Sprintf("%d+%d", ms, ms/10), "-l", fmt.Sprint(lossPercent), "=",
 		"vde_plug", "tap://"+far)
 	l.runInOuterNamespaces("", "ip", "link", "set", h.name, "master", bridge)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.slowTap = far
+}
+
+// bridgePort returns the device through which a host's packets enter and leave the lab's bridge.
+func (h *Host) bridgePort() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return cmp.Or(h.slowTap, h.name)
 }
 
 // VMAddress is the address of the virtual machine, whose name is vm.
