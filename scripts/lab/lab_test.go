@@ -247,3 +247,22 @@ func TestTwoLabs(t *testing.T) {
 	one.Hosts()[0].Run(probePath, "connect", "10.77.0.2").Want(1)
 	two.Hosts()[0].Run(probePath, "connect", "10.77.0.2").OK()
 }
+
+func TestSlowLinkCanBeCut(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 2, Families: lab.IPv4Only})
+	hosts := l.Hosts()
+	near, far := hosts[0], hosts[1]
+	installProbe(t, l)
+	_, stop := listen(hosts)
+	defer stop()
+	connects := func() bool { return near.Run(probePath, "connect", far.Addresses()[0]).Code == 0 }
+
+	far.Degrade(20*time.Millisecond, 0)
+	l.Wait("the slow link to come up", time.Minute, connects)
+
+	l.Isolate(far)
+	if connects() {
+		t.Error("an isolated host accepted a connection over its slow link")
+	}
+}

@@ -253,25 +253,6 @@ func TestSystemSlowLink(t *testing.T) {
 	s.step("upgrade", s.upgrade)
 }
 
-func TestSystemSlowLinkCanBeCut(t *testing.T) {
-	t.Parallel()
-	l := lab.New(t, lab.Options{Hosts: 2, Families: lab.IPv4Only})
-	hosts := l.Hosts()
-	near, far := hosts[0], hosts[1]
-	installProbe(t, l)
-	_, stop := listen(hosts)
-	defer stop()
-	connects := func() bool { return near.Run(probePath, "connect", far.Addresses()[0]).Code == 0 }
-
-	far.Degrade(20*time.Millisecond, 0)
-	l.Wait("the slow link to come up", time.Minute, connects)
-
-	l.Isolate(far)
-	if connects() {
-		t.Error("an isolated host accepted a connection over its slow link")
-	}
-}
-
 // TestSystemNewerApt runs the tests that compare fleet with apt on the beds, whose apt has solver 3.0.
 func TestSystemNewerApt(t *testing.T) {
 	t.Parallel()
