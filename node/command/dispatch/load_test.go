@@ -81,22 +81,34 @@ func TestWaitingHostsAreQuiet(t *testing.T) {
 	})
 }
 
+// newLateForest returns slow hosts, and a command for them that is about to need an extension. No
+// leader has delivered it yet.
+func newLateForest(t *testing.T) (*forest, *fleet.Command) {
+	f := newForest(t, 625)
+	f.cpu.cost = 35 * time.Millisecond
+	f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.ExtendLevel})
+	c := f.send(1)
+	time.Sleep(time.Minute - extendAhead - time.Second)
+	return f, c
+}
+
+// leadToSuccess leads until a minute after c has succeeded on every host.
+func (f *forest) leadToSuccess(c *fleet.Command, change func(*Config)) {
+	stop := f.lead(change)
+	defer stop()
+	f.finish(c, fleet.Success)
+	time.Sleep(time.Minute)
+}
+
 // Branches that start after an extension get the new ticket, without the hosts that are offline.
 func TestRelaysAfterAnExtension(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		f := newForest(t, 625)
-		f.cpu.cost = 35 * time.Millisecond
-		f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.ExtendLevel})
-		c := f.send(1)
+		f, c := newLateForest(t)
 		unconnected := c.Targets[len(c.Targets)-1]
 		connected := func(node fleet.NodeID) (time.Duration, bool) { return time.Hour, node != unconnected }
 
-		time.Sleep(time.Minute - extendAhead - time.Second)
-		stop := f.lead(func(cfg *Config) { cfg.Connected = connected })
-		f.finish(c, fleet.Success)
-		time.Sleep(time.Minute)
-		stop()
+		f.leadToSuccess(c, func(cfg *Config) { cfg.Connected = connected })
 
 		if len(f.tried) != 1 || !f.tried[unconnected] {
 			t.Errorf("the leader delivered to %d hosts itself, want only the unconnected one", len(f.tried))
@@ -107,26 +119,20 @@ func TestRelaysAfterAnExtension(t *testing.T) {
 // The relays keep their branches if the extended ticket is signed only after the original cutoff.
 func TestRelaysAfterASlowExtension(t *testing.T) {
 	testcheck.Long(t)
+	const signingTime = extendAhead/2 + time.Second // the cutoff is halfway to the deadline
 	synctest.Test(t, func(t *testing.T) {
-		f := newForest(t, 625)
-		f.cpu.cost = 35 * time.Millisecond
-		f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.ExtendLevel})
-		c := f.send(1)
+		f, c := newLateForest(t)
 
-		time.Sleep(time.Minute - extendAhead - time.Second)
-		stop := f.lead(func(cfg *Config) {
+		f.leadToSuccess(c, func(cfg *Config) {
 			cfg.Connected = func(fleet.NodeID) (time.Duration, bool) { return time.Hour, true }
 			collect := cfg.Collect
 			cfg.Collect = func(ctx context.Context, c *fleet.Command) (*ticket.Signed, error) {
-				if c.ExtendedTo != 0 && !pauseFor(ctx, extendAhead/2+time.Second) {
+				if c.ExtendedTo != 0 && !pauseFor(ctx, signingTime) {
 					return nil, ctx.Err()
 				}
 				return collect(ctx, c)
 			}
 		})
-		f.finish(c, fleet.Success)
-		time.Sleep(time.Minute)
-		stop()
 
 		if len(f.tried) != 0 {
 			t.Errorf("the leader delivered to %d hosts itself, want none", len(f.tried))

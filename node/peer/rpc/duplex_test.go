@@ -98,6 +98,16 @@ func (p *duplexPair) beat(t *testing.T) {
 	}
 }
 
+// voterPrefersConnection reports whether the voter's next call would try the duplex connection first.
+func (p *duplexPair) voterPrefersConnection() bool {
+	pc := p.voter.acquireReverseConn(nodeB, unlessSuspect)
+	if pc == nil {
+		return false
+	}
+	p.voter.release(pc)
+	return true
+}
+
 func TestDuplex(t *testing.T) {
 	runSimulated(t, "both directions share the connection, also after a day of silence", func(t *testing.T) {
 		p := newDuplexPair(t)
@@ -127,11 +137,14 @@ func TestDuplex(t *testing.T) {
 			t.Fatal("the host answered")
 		}
 
+		synctest.Wait()
+		if p.voterPrefersConnection() {
+			t.Error("the voter prefers a connection that may be half open")
+		}
+
 		p.beat(t)
-		if pc := p.voter.acquireReverseConn(nodeB, unlessSuspect); pc == nil {
+		if !p.voterPrefersConnection() {
 			t.Error("the voter still prefers other routes to the host's connection")
-		} else {
-			p.voter.release(pc)
 		}
 	})
 	runSimulated(t, "the method table applies", func(t *testing.T) {
