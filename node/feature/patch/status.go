@@ -194,8 +194,7 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 		s.Trouble = patchspec.ServicesDown + strings.Join(w.report.Stopped, ", ")
 		return
 	}
-	hasBrokenPackage := slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" })
-	if !hasBrokenPackage {
+	if !w.hasBrokenPackage() {
 		s.Trouble = ""
 	}
 }

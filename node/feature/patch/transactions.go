@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
 )
 
@@ -100,6 +101,9 @@ func (a *installAttempt) groupsToRetry(patches []patchspec.Patch) [][]patchspec.
 	}
 	if a.listErr != nil {
 		return nil // it is unknown which patches are left
+	}
+	if pkgmanager.IsKilledScript(a.installErr) {
+		return nil // another transaction would start the script again
 	}
 
 	// Retry while that makes progress. Otherwise bisect, to isolate the patches that fail.
@@ -193,9 +197,24 @@ func (w *worker) repairDatabase(ctx context.Context) {
 
 	ctx = context.WithoutCancel(ctx)
 	w.recordAllUnfinished(ctx)
-	if err := w.runWithProgress(func() error { return w.manager.RepairDatabase(ctx, w.checkRepairSteps) }); err != nil {
-		w.note("the package database needs repair: %v", err)
+	w.repairErr = w.runWithProgress(func() error { return w.manager.RepairDatabase(ctx, w.checkRepairSteps) })
+}
+
+// noteFailedRepair reports a repair that failed, unless the order has since replaced the broken packages.
+func (w *worker) noteFailedRepair() {
+	if w.repairErr == nil {
+		return
 	}
+	changedPackages := w.touched && w.found != nil
+	if changedPackages && !w.hasBrokenPackage() {
+		return
+	}
+	w.note("the package database needs repair: %s", strings.ReplaceAll(w.repairErr.Error(), "\n", "; "))
+}
+
+// hasBrokenPackage reports whether the last scan found a package that is not completely installed.
+func (w *worker) hasBrokenPackage() bool {
+	return slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" })
 }
 
 // checkRepairSteps rejects the steps of a repair that the open run did not plan. Without one, it rejects all.

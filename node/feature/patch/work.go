@@ -49,9 +49,10 @@ type worker struct {
 	windowsUpdate *pkgmanager.WindowsUpdate // the same as manager on Windows, otherwise nil
 	product       string
 
-	resumed  bool  // this command is continuing after an interruption or reboot
-	touched  bool  // the worker took the host out of service, or found it unhealthy
-	afterErr error // result of the last run of the after script
+	resumed   bool  // this command is continuing after an interruption or reboot
+	touched   bool  // the worker took the host out of service, or found it unhealthy
+	afterErr  error // result of the last run of the after script
+	repairErr error // result of the last call of repairDatabase
 
 	name     string // the baseline's name
 	baseline *definition.Baseline

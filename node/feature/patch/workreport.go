@@ -23,6 +23,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		return // the lock or the state was unavailable, so nothing can be stored
 	}
 
+	w.noteFailedRepair()
 	w.reportServicesStillDown(ctx)
 	if !w.order.Preview {
 		// The trouble state is derived from r.Error. Update it before unknown compliance becomes an

@@ -20,6 +20,8 @@ import (
 type apt struct {
 	*pkgtool.Tools
 	codename string // the host's release, such as bookworm
+
+	killedScript error // the latest failure for which IsKilledScript holds, if any
 }
 
 // UpdateLists fails if any package list could not be read, even where apt only warns.

@@ -190,6 +190,7 @@ func (a *apt) Install(ctx context.Context, req InstallRequest) error {
 		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
 		err = a.runInstall(ctx, req, a.Once)
 	}
+	a.rememberKill(err)
 	return err
 }
 
@@ -202,7 +203,14 @@ func (a *apt) RepairDatabase(ctx context.Context, allow func([]patchspec.Step) e
 	}
 
 	// These errors matter only if the last repair fails too.
-	configureErr := a.configure(ctx)
+	var configureErr error
+	if a.killedScript == nil {
+		configureErr = a.configure(ctx)
+		a.rememberKill(configureErr)
+	}
+	if a.killedScript != nil {
+		return a.repairAfterKill(ctx)
+	}
 	reinstallErr := a.reinstallInterrupted(ctx, allow)
 	if a.passesAudit(ctx) {
 		return nil
@@ -252,6 +260,10 @@ func (a *apt) installIfAllowed(ctx context.Context, req InstallRequest, allow fu
 	return a.runInstall(ctx, req, a.Do, option)
 }
 
+// dpkgConfigure configures the packages that follow it, and keeps edited configuration files.
+var dpkgConfigure = []string{"dpkg", "--force-confdef", "--force-confold", "--configure"}
+
+// configure configures every package that needs it.
 func (a *apt) configure(ctx context.Context) error {
-	return a.Do(ctx, "dpkg", "--configure", "-a", "--force-confdef", "--force-confold")
+	return a.Do(ctx, slices.Concat(dpkgConfigure, []string{"-a"})...)
 }
