@@ -62,7 +62,7 @@ func TestPatchStatus(t *testing.T) {
 	run(cmdenv.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
 	run(cmdenv.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,,,\n`, "patch", "status", "-o", "csv")
 	run(cmdenv.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
-	run(cmdenv.ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
+	run(cmdenv.ExitDone, `REBOOT +OPERATOR +COMMAND\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +- +\S+\n$`, "patch", "history", "node02", "--packages")
 	run(cmdenv.ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
 	run(cmdenv.ExitDone, "no rules are defined", "compliance")
 	run(cmdenv.ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")

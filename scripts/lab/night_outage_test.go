@@ -127,7 +127,7 @@ func TestNightKernel(t *testing.T) {
 	h.Sh("rm /root/full").OK()
 	n.typed(2, "fleet window run night")
 	n.until(n.desk, "fleet patch report", "host2 +Failed.*the host booted its old kernel")
-	n.until(n.desk, "fleet patch history 'host[2-3]' --packages", "OPERATOR\n.*linux-image-lab.all +repair +1.0 +1.1 +Success")
+	n.until(n.desk, "fleet patch history 'host[2-3]' --packages", "COMMAND\n.*linux-image-lab.all +repair +1.0 +1.1 +Success")
 }
 
 func TestNightInhibitor(t *testing.T) {

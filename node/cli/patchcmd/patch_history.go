@@ -1,6 +1,7 @@
 package patchcmd
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -103,12 +104,13 @@ func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts [
 	}
 
 	var names []string
-	table := display.NewTable("TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR")
+	table := display.NewTable("TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR", "COMMAND")
 	for _, change := range history.Changes {
 		names = append(names, change["Package"])
 		table.Add(
 			change["Time"], change["Host"], change["Package"], change["Action"],
 			change["OldVersion"], change["NewVersion"], change["Result"], change["Reboot"], change["Operator"],
+			fmt.Sprintf("%.8s", change["CommandId"]), // "patch undo" and "patch report" accept this prefix
 		)
 	}
 	return env.Print(c, cmdenv.Result{Value: history, Names: names, Table: table.Write})
