@@ -16,6 +16,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/openssh"
@@ -28,6 +29,10 @@ const (
 	// DefaultConcurrency is below 10, the number of unfinished logins from which a jump host's sshd
 	// drops connections by default (MaxStartups).
 	DefaultConcurrency = 8
+
+	// interruptDelay is how long a failed step waits to see whether it was interrupted. Ctrl-C also
+	// reaches ssh, which can exit before this process has canceled its context.
+	interruptDelay = 200 * time.Millisecond
 )
 
 // A Target is a host to enroll.
@@ -158,6 +163,9 @@ func (e *enrollment) forEach(ctx context.Context, name string, hosts []*host, st
 		go func() {
 			slots <- struct{}{}
 			err := step(ctx, h)
+			if err != nil {
+				sleep.For(ctx, interruptDelay)
+			}
 			if ctx.Err() == nil { // an interruption is not the host's fault
 				h.Err = err
 			}
