@@ -47,8 +47,9 @@ A file with "kind: labels" sets labels on the hosts that it names. --prune remov
 their other labels.
 
 With --wait, the command follows the rollouts of associations, and retries a version that
-failed. With --strict and --no-skip too, exit code 0 means that they are in effect on
-every online host.
+failed. With --strict and --no-skip too, exit code 0 means that each one passed its last
+run on every online host. An unchanged association does not run again: to check the
+hosts now, use "fleet diff DIR --hosts".
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned. Documents and

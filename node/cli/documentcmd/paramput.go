@@ -16,6 +16,8 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 	"fleet/node/secrets"
@@ -136,6 +138,9 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		names := operator.Map(items, func(i client.Change) string { return i.Name })
+		retries := associations.RetryWarnings(c.Context, api, names)
+
 		opts := params.PutOptions{FromArguments: valueInArguments(c), IfVersion: ifVersion}
 		done, err := params.Put(c.Context, api, items, opts)
 		if err != nil {
@@ -146,6 +151,9 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 			if definitions.IsSecret(i.Attributes) {
 				env.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
 			}
+		}
+		if slices.ContainsFunc(done, func(d definitions.PutResult) bool { return !d.Unchanged }) {
+			env.WarningLines(retries)
 		}
 		defverbs.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
 		noSummary := func(string) string { return "" }

@@ -35,6 +35,8 @@ type Applied struct {
 	API     *client.Client
 	Plan    *folders.Plan
 	Strict  bool // an online host without a result is a failure
+
+	notRun []string // the associations that needed no rollout
 }
 
 // Await follows the rollouts of the folder's associations, retries those whose last one failed,
@@ -63,6 +65,9 @@ func (a *Applied) Await() (failure error) {
 
 	if err := a.checkCurrent(); err != nil {
 		return err
+	}
+	if len(a.notRun) > 0 {
+		a.Env.Notes([]string{"unchanged, so not run again: " + fleet.FewOf(a.notRun) + "; check the hosts now with: fleet diff DIR --hosts"})
 	}
 	return failure
 }
@@ -95,6 +100,7 @@ func (a *Applied) awaitRollout(name string) error {
 
 	// Storing the association started no rollout, so its earlier state decides.
 	if associations.Passed(v) {
+		a.notRun = append(a.notRun, name)
 		return nil
 	}
 
