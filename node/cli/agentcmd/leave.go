@@ -57,7 +57,8 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	// it may be only a clone of that member, and the agent has a more specific error for that.
 	isQuorumMember := status.Role != fleet.RoleNameAgent
 	if isQuorumMember && !enrollment.Moved(status.DataDir, env.Now()) {
-		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
+		err := raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
+		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("%s; if you have just done that, try again in a minute", fleet.HintOf(err))
 	}
 
 	if err := env.ConfirmUnlessYes(c, leaveQuestion(status, opt.Force.Get(c))); err != nil {

@@ -40,7 +40,8 @@ func parseLabelChanges(args []string) (set []ssm.Tag, remove []string, _ error) 
 			}
 			remove = append(remove, removed)
 		default:
-			return nil, nil, cmdenv.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
+			return nil, nil, cmdenv.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg).
+				WithHint("to label several hosts, separate their names with commas: fleet node label web1,web2 KEY=VALUE")
 		}
 	}
 	return set, remove, nil

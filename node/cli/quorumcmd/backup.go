@@ -219,7 +219,11 @@ func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if keys, err = enrollment.BackupParts(cfg.DataDir, cred.Fleet); err != nil {
+		keys, err = enrollment.BackupParts(cfg.DataDir, cred.Fleet)
+		if errors.Is(err, enrollment.ErrNotEnrolled) {
+			return fleet.Errorf(fleet.KindOf(err), "--with-keys: %w", err).WithHint("run this command as root on a voter, or omit --with-keys")
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -216,7 +216,7 @@ func (o *RecoverOptions) refuseSplit(trust *identity.Trust, self fleet.NodeID, o
 	if o.fromBackup || !trust.HasVoter(self) { // starting this host would not add a vote
 		return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)",
 			names, len(running), len(trust.Voters)).
-			WithHint("if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
+			WithHint("the voters may have changed since, so check fleet status; if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
 	}
 	return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
 		names, len(trust.Voters)).

@@ -32,6 +32,11 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 	for _, t := range all {
 		warnings = append(warnings, unmatchedLabelWarnings(what, t.Labels, nodes, file)...)
 	}
+	if l.api.Limited() {
+		for i := range warnings {
+			warnings[i].Message += ", among those that your roles let you see"
+		}
+	}
 	return warnings
 }
 

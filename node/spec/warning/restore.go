@@ -11,7 +11,7 @@ var (
 
 	// RestoredVoterCloned replaces Cloned and OtherCloned for a voter of a restored fleet. Their
 	// remedy would have the restored machine purged, because it is the copy.
-	RestoredVoterCloned = Cloned.variant(OtherCloned.Text,
+	RestoredVoterCloned = Cloned.variant("several machines are using the identity of {host} ({id}), at {addresses}; commands may not reach it",
 		"run fleet status on each machine; if one reports that another machine now votes as {host}, purge only that one; "+
 			"if {host} was not restored from a backup: "+fleet.ClonedRemedy)
 
