@@ -24,6 +24,9 @@ import (
 
 // Hooks surround the steps of an association.
 type Hooks interface {
+	// Required reports whether the run must count as a change even if its dry run finds none.
+	Required() bool
+
 	// Before is called if the host needs a change, but not when the run resumes after a reboot or
 	// agent restart. After an error, no step runs.
 	Before(ctx context.Context) error
@@ -94,7 +97,8 @@ func (r *Runner) changeIfNeeded(ctx context.Context, e *journal.Entry, j *job, h
 	}
 
 	// A failed check counts as a change, because a step may depend on what an earlier one would create.
-	if checked.State == fleet.Success && !report.needsChange() {
+	inSync := checked.State == fleet.Success && !report.needsChange()
+	if inSync && !hooks.Required() {
 		return runResult{whole: checked}
 	}
 

@@ -14,8 +14,11 @@ import (
 // notedHooks records its calls, and fails as configured.
 type notedHooks struct {
 	beforeErr, afterErr error
+	required            bool
 	calls               string
 }
+
+func (n *notedHooks) Required() bool { return n.required }
 
 func (n *notedHooks) Before(context.Context) error {
 	n.calls += "before "
@@ -47,6 +50,7 @@ func TestHooksSurroundOnlyAChange(t *testing.T) {
 		ran, calls string
 	}{
 		"in sync":         {inSync, notedHooks{}, fleet.Success, "", "after Success"},
+		"required":        {inSync, notedHooks{required: true}, fleet.Success, "x", "before after Success"},
 		"drifted":         {drifted, notedHooks{}, fleet.Success, "x", "before after Success"},
 		"the check fails": {unclear, notedHooks{}, fleet.Success, "x", "before after Success"},
 		"no check mode":   {unchecked, notedHooks{}, fleet.Success, "x", "before after Success"},

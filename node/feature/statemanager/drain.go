@@ -7,7 +7,8 @@ package statemanager
 //
 // The steps are the same for the rollout of a new version and for a scheduled run:
 //
-//  1. The runner checks the document. If nothing would change, the run ends here.
+//  1. The runner checks the document. If nothing would change, the run ends here, unless the hooks
+//     must be tested again after a failure (retest.go).
 //  2. The host waits for its turn, because the members of a cluster change one at a time.
 //  3. In a rollout, the health script must pass.
 //  4. The host stores a drain in the association's record, and runs the before script.
@@ -138,6 +139,9 @@ func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
 	left, err := h.restore(ctx, d, problem)
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the agent is stopping, so the drain stays for the next one
+	}
+	if passed := left == (drain{}); passed {
+		h.notePassed()
 	}
 	return errors.Join(err, k.storeDrain(h.name, left))
 }

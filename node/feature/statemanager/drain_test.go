@@ -91,6 +91,28 @@ func TestDrainedHostRecovers(t *testing.T) {
 	})
 }
 
+func TestHooksRunAgainAfterAFailure(t *testing.T) {
+	inWorld(t, func(w *world) {
+		failing := association.Hooks{Before: "ok", After: "fail"}
+		w.assign(w.hooked("app", "1 in sync", failing))
+		w.expectStarted("on a host that has never failed")
+
+		w.assign(w.hooked("app", "2", failing))
+		w.expectStarted("a bad version", "before", "2", "after")
+		w.assign(w.hooked("app", "3 in sync", workingHooks))
+		w.expectStarted("going back", "after", "health")
+
+		w.stop()
+		w.start()
+		w.assign(w.hooked("app", "4 in sync", workingHooks))
+		w.expectStarted("with the hooks that have passed")
+
+		w.assign(w.hooked("app", "5 in sync", failing))
+		w.expectStarted("with the hooks that failed", "before", "5 in sync", "after")
+		w.expectDrain(fleet.SyncFailed, "still drained", "held")
+	})
+}
+
 func TestUnhealthyHostIsNotInSync(t *testing.T) {
 	inWorld(t, func(w *world) {
 		unhealthy := association.Hooks{Before: "ok", After: "ok", Health: "fail"}

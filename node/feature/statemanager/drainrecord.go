@@ -64,6 +64,9 @@ func (rec *Reconciler) storeDrain(name string, d drain) error {
 	if d != (drain{}) {
 		r.Drain = &d
 	}
+	if d.Failure != "" {
+		r.Retest = new(retest)
+	}
 	encoded := wire.MustMarshal(r)
 	rec.mu.Unlock()
 

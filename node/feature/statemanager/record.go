@@ -29,8 +29,9 @@ type record struct {
 	Name   string `msgpack:"n"`
 	Runs   []run  `msgpack:"r"` // oldest first
 
-	Lost  *lostRun `msgpack:"l,omitempty"`
-	Drain *drain   `msgpack:"d,omitempty"`
+	Lost   *lostRun `msgpack:"l,omitempty"`
+	Drain  *drain   `msgpack:"d,omitempty"`
+	Retest *retest  `msgpack:"t,omitempty"`
 
 	Forgotten bool `msgpack:"f,omitempty"` // it replaces a damaged record; see forgotten.go
 }
