@@ -261,9 +261,27 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 	case hostsThatRan == 0 || v.Paused || v.ActiveVersion == v.Version:
 		return ""
 	case v.ActiveVersion != 0 && associations.Reapplies(c.Context, api, v):
-		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
+		return returnText(c, api, v, hostsThatRan)
 	}
 	return fmt.Sprintf("; the hosts stay as version %d left them", v.Version)
+}
+
+// returnText is fallbackText for an active version that hosts apply again. Only its own hosts do so.
+func returnText(c *cli.Context, api *client.Client, v *fleet.AssociationView, hostsThatRan int) string {
+	stranded, err := associations.Stranded(c.Context, api, v)
+	if err != nil {
+		return fmt.Sprintf("; the hosts that ran version %d return to it, if it selects them", v.Version)
+	}
+	if len(stranded) == 0 {
+		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
+	}
+
+	names := display.Truncate(nodeset.Fold(stranded), display.MaxHostList)
+	text := fmt.Sprintf("; it does not select %s, so the changes of version %d remain there", names, v.Version)
+	if len(stranded) < hostsThatRan {
+		text += fmt.Sprintf("; the other hosts return to version %d", v.ActiveVersion)
+	}
+	return text
 }
 
 // printDiffs prints on stderr how a rollout changed files, or would change them.

@@ -1,0 +1,41 @@
+package associations
+
+import (
+	"context"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+)
+
+// Stranded returns the names of the hosts that ran the association's last rollout, but that its active
+// version does not select. If that rollout has failed, nothing undoes its changes there.
+func Stranded(ctx context.Context, api *client.Client, v *fleet.AssociationView) (names []string, _ error) {
+	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: v.Name})
+	if err != nil {
+		return nil, err
+	}
+	selected := map[fleet.NodeID]bool{}
+	for _, host := range hosts {
+		selected[host.InstanceId] = true
+	}
+
+	for _, step := range v.Rollout.Steps {
+		if step.CommandId == "" {
+			continue
+		}
+		answers, err := run.Present(ctx, api, step.CommandId)
+		if err != nil {
+			return nil, err
+		}
+		for _, host := range answers.Sorted() {
+			if hasStarted := host.Started != 0; hasStarted && !selected[host.InstanceId] {
+				names = append(names, host.Name)
+			}
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
