@@ -196,5 +196,5 @@ func errNoMajority(voters, reachable int, unreachable []string) error {
 	return fleet.Errorf(fleet.NoQuorum, "no quorum: %d of %d voters are reachable from here; no response from %s",
 		reachable, voters, names).
 		WithHint("commands and changes require %d running voters that can reach each other: start fleet on %s; "+
-			"if they are lost or damaged, see fleet quorum recover --help", voters/2+1, names)
+			"if it is running, check for a full disk; if they are lost or damaged, see fleet quorum recover --help", voters/2+1, names)
 }
