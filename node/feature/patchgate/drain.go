@@ -36,15 +36,18 @@ const drainPrefix = "drain-host/"
 const (
 	drainConditionSet     = "true"
 	drainConditionRemoved = ""
+	drainConditionFailed  = "failed: " // followed by the name of the association
 )
 
+func drainKey(id fleet.NodeID) string { return drainPrefix + string(id) }
+
 func (g *Gate) setDrainCondition(ctx context.Context, id fleet.NodeID, value string) error {
-	note := conditionNote(drainPrefix+string(id), value)
+	note := conditionNote(drainKey(id), value)
 	return g.host.SetConditions(ctx, []entry.Note{note})
 }
 
 func hasDrainTurn(v state.View, id fleet.NodeID) bool {
-	return v.Condition(drainPrefix+string(id)) != nil
+	return v.Condition(drainKey(id)) != nil
 }
 
 // beginDrain decides whether a host may leave service to apply an association.
@@ -194,62 +197,54 @@ func hasAssociations(v state.View) bool {
 	return len(v.Definitions(fleet.AssociationType, anyPrefix, fromStart, limit)) > 0
 }
 
-// endDrainTurns ends the conditions of hosts that are back in service, or no longer in a cluster.
-// It reports whether the monitor should check again soon.
-func (g *Gate) endDrainTurns(ctx context.Context, v state.View) (again bool) {
+// updateDrainTurns ends the conditions of hosts that are back in service, or no longer in a cluster,
+// and notes failures in the others. It reports whether the monitor should check again soon.
+func (g *Gate) updateDrainTurns(ctx context.Context, v state.View) (again bool) {
 	for _, c := range v.Conditions(drainPrefix) {
 		id := targetOf(c).node
-		progress := g.askDrainProgress(ctx, v, id)
-		if progress == drainChanging {
+		value, changing := g.askDrainCondition(ctx, v, id)
+		if changing {
 			again = true
 		}
-		if progress != drainFinished {
+		if value == c.Value {
 			continue
 		}
 
-		if err := g.endDrainTurn(ctx, id); err != nil && ctx.Err() == nil {
+		if err := g.updateDrainTurn(ctx, id); err != nil && ctx.Err() == nil {
 			again = true
-			g.host.Log("associations").Warn("cannot record that a host is back in service", "node", id, "err", err)
+			g.host.Log("associations").Warn("cannot record whether a host is in service", "node", id, "err", err)
 		}
 	}
 	return again
 }
 
-func (g *Gate) endDrainTurn(ctx context.Context, id fleet.NodeID) error {
+func (g *Gate) updateDrainTurn(ctx context.Context, id fleet.NodeID) error {
 	if err := g.lockDrains(ctx); err != nil {
 		return err
 	}
 	defer g.unlockDrains()
 
 	// Ask again under the lock, because the host may have just got its next turn.
-	if g.askDrainProgress(ctx, g.host.Store().View, id) != drainFinished {
-		return nil
-	}
-	return g.setDrainCondition(ctx, id, drainConditionRemoved)
+	value, _ := g.askDrainCondition(ctx, g.host.Store().View, id)
+	return g.setDrainCondition(ctx, id, value)
 }
 
-// drainProgress is the state of a host that has a turn.
-type drainProgress int
-
-const (
-	drainChanging drainProgress = iota
-	drainStuck                  // the change has failed or the host is down, so it keeps its turn
-	drainFinished               // the host is back in service, or no longer in a cluster
-)
-
-func (g *Gate) askDrainProgress(ctx context.Context, v state.View, id fleet.NodeID) drainProgress {
+// askDrainCondition returns the value that the condition of a host with a turn should have. A host that
+// has failed or is down keeps its turn.
+func (g *Gate) askDrainCondition(ctx context.Context, v state.View, id fleet.NodeID) (value string, changing bool) {
 	if clusterOf(v, id) == "" {
-		return drainFinished
+		return drainConditionRemoved, false
 	}
 
 	reported, err := g.drainState(ctx, v, id)
 	switch {
 	case err != nil:
-		return drainStuck
+		return v.ConditionValue(drainKey(id)), false
 	case reported.Changing:
-		return drainChanging
+		return drainConditionSet, true
 	case len(reported.Failures) > 0:
-		return drainStuck
+		failed := conditionNote(drainKey(id), drainConditionFailed+reported.Failures[0].Association)
+		return failed.Value, false // shortened as it will be stored
 	}
-	return drainFinished
+	return drainConditionRemoved, false
 }

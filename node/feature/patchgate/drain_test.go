@@ -77,9 +77,13 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 			if held := New(l).Apart(t.Context(), l.store.Command("rest"))("c"); held != holds {
 				t.Errorf("patching waits: %t", held)
 			}
-			New(l).endDrainTurns(t.Context(), l.store.View)
+			New(l).updateDrainTurns(t.Context(), l.store.View)
 			if kept := hasDrainTurn(l.store.View, "b"); kept != holds {
 				t.Errorf("the condition is kept: %t", kept)
+			}
+			wantWarning := name == "failed"
+			if warnings := New(l).FleetWarnings(); (len(warnings) > 0) != wantWarning {
+				t.Errorf("got the warnings %+v", warnings)
 			}
 		})
 	}

@@ -73,7 +73,7 @@ func (g *Gate) Lead(ctx context.Context) {
 			g.host.Log("patch").Warn("cannot record the state of patching", "err", err)
 		}
 
-		if again := g.endDrainTurns(ctx, store.View); again {
+		if again := g.updateDrainTurns(ctx, store.View); again {
 			busy = true
 		}
 

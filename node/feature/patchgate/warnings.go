@@ -4,6 +4,8 @@ package patchgate
 // replicated state (see monitor.go). This file turns them into status warnings.
 
 import (
+	"strings"
+
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
@@ -11,10 +13,11 @@ import (
 
 const maxWarnings = 20
 
-// FleetWarnings reports the hosts that patching has left out of service.
+// FleetWarnings reports the hosts that patching or an association has left out of service.
 func (g *Gate) FleetWarnings() []fleet.Warning {
 	v := g.host.Store().View
 	all := patchedHostWarnings(v)
+	all = append(all, failedDrainWarnings(v)...)
 	if risk, ok := firstRiskWarning(v); ok {
 		all = append(all, risk)
 	}
@@ -38,6 +41,18 @@ func patchedHostWarnings(v state.View) (all []fleet.Warning) {
 				break
 			}
 			all = append(all, kind.With(v.NodeName(id), v.PatchHost(id).Problem()))
+		}
+	}
+	return all
+}
+
+// failedDrainWarnings names up to maxWarnings members of clusters on which an association has failed.
+// The association's own status omits such a host if only the failed version selects it.
+func failedDrainWarnings(v state.View) (all []fleet.Warning) {
+	for _, c := range v.Conditions(drainPrefix) {
+		association, failed := strings.CutPrefix(c.Value, drainConditionFailed)
+		if failed && len(all) < maxWarnings {
+			all = append(all, warning.ClusterHeldBack.With(association, v.NodeName(targetOf(c).node)))
 		}
 	}
 	return all

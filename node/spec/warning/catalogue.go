@@ -127,6 +127,9 @@ var (
 		"{type} {name} stops at {time}, when its owner {owner} expires", "run fleet operator put {owner} --until DATE, or {steps}")
 	ParametersNotServed = define("ParametersNotServed", Problem, "Applications cannot read parameters",
 		"applications cannot read parameters at {address}: {cause}", "stop the process that uses that port, or set another port in fleet.yaml: parameters: 127.0.0.1:PORT")
+	ClusterHeldBack = define("ClusterHeldBack", Problem, "A failed change holds a cluster back",
+		"association {name} failed on {host}, which holds its cluster back",
+		"see why with: fleet state history {name} {host}; if it does not recover, store a version that works, with --canary {host}")
 	PatchClusterIncomplete = define("PatchClusterIncomplete", Problem, "A host was patched while its cluster lacked a member",
 		"{details}", "fleet patch report {command}")
 	PatchFailed = define("PatchFailed", Critical, "Patching left a host out of service",
