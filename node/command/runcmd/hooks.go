@@ -5,7 +5,7 @@ package runcmd
 //
 // A run with hooks takes its host out of service, so it starts with a dry run. If that proves that
 // nothing would change, the steps do not run at all: a change that became necessary a moment later
-// would otherwise be made while the host is in service.
+// would otherwise be made while the host is in service. Hooks.Required is the exception.
 
 import (
 	"bytes"

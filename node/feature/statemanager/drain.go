@@ -7,8 +7,8 @@ package statemanager
 //
 // The steps are the same for the rollout of a new version and for a scheduled run:
 //
-//  1. The runner checks the document. If nothing would change, the run ends here, unless the hooks
-//     must be tested again after a failure (retest.go).
+//  1. The runner checks the document. If nothing would change, the run ends here, unless it is a
+//     rollout whose hooks have not passed on this host (passedhooks.go).
 //  2. The host waits for its turn, because the members of a cluster change one at a time.
 //  3. In a rollout, the health script must pass.
 //  4. The host stores a drain in the association's record, and runs the before script.

@@ -91,25 +91,47 @@ func TestDrainedHostRecovers(t *testing.T) {
 	})
 }
 
-func TestHooksRunAgainAfterAFailure(t *testing.T) {
+// rollOutInSync rolls out a version that has nothing to change, and reports whether it ran its hooks.
+func (w *world) rollOutInSync(hooks association.Hooks) (ranHooks bool) {
+	mark := association.Mark{Name: "app", Version: 2}
+	command := &ticket.Ticket{Command: fleet.CommandID(fleet.RandomID()), Created: time.Now().UnixNano()}
+	rollout := w.Rollout(w.t.Context(), command, mark.Values(), map[string][]string{document.Hooks: hooks.Values()})
+
+	ranHooks = rollout.Hooks.Required()
+	if ranHooks {
+		testcheck.NoError(w.t, rollout.Hooks.Before(w.t.Context()))
+	}
+	outcome := runcmd.Outcome{State: fleet.Success}
+	if err := rollout.Hooks.After(w.t.Context(), outcome); err != nil {
+		outcome = runcmd.Outcome{State: fleet.Failed, Reason: err.Error()}
+	}
+	rollout.Done(outcome)
+
+	time.Sleep(time.Minute) // the host goes back to the assigned version
+	return ranHooks
+}
+
+func TestRolloutRunsHooksThatHaveNotPassed(t *testing.T) {
 	inWorld(t, func(w *world) {
-		failing := association.Hooks{Before: "ok", After: "fail"}
-		w.assign(w.hooked("app", "1 in sync", failing))
-		w.expectStarted("on a host that has never failed")
+		expect := func(when string, hooks association.Hooks, want bool) {
+			t.Helper()
+			if ran := w.rollOutInSync(hooks); ran != want {
+				t.Errorf("%s: the hooks ran: %t, want %t", when, ran, want)
+			}
+		}
+		w.assign(w.hooked("app", "1 in sync", workingHooks))
+		w.expectStarted("a scheduled run with nothing to change")
 
-		w.assign(w.hooked("app", "2", failing))
-		w.expectStarted("a bad version", "before", "2", "after")
-		w.assign(w.hooked("app", "3 in sync", workingHooks))
-		w.expectStarted("going back", "after", "health")
-
+		expect("the first rollout", workingHooks, true)
 		w.stop()
 		w.start()
-		w.assign(w.hooked("app", "4 in sync", workingHooks))
-		w.expectStarted("with the hooks that have passed")
+		expect("the same hooks after a restart", workingHooks, false)
 
-		w.assign(w.hooked("app", "5 in sync", failing))
-		w.expectStarted("with the hooks that failed", "before", "5 in sync", "after")
-		w.expectDrain(fleet.SyncFailed, "still drained", "held")
+		failing := association.Hooks{Before: "ok", After: "fail"}
+		expect("other hooks", failing, true)
+		w.expectDrain(fleet.SyncInSync, "", "free")
+		expect("a retry after going back", failing, true)
+		expect("the hooks that passed while going back", workingHooks, false)
 	})
 }
 

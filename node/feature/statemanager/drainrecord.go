@@ -65,7 +65,7 @@ func (rec *Reconciler) storeDrain(name string, d drain) error {
 		r.Drain = &d
 	}
 	if d.Failure != "" {
-		r.Retest = new(retest)
+		r.PassedHooks = nil
 	}
 	encoded := wire.MustMarshal(r)
 	rec.mu.Unlock()

@@ -107,7 +107,6 @@ func (rec *Reconciler) assumeDrain(name string, hooks association.Hooks) {
 	defer rec.mu.Unlock()
 	if r := rec.records[name]; r.forgotten() && r.Drain == nil {
 		r.Drain = &drain{Drained: hooks.Drains(), Failure: "the host lost its record of whether it is in service"}
-		r.Retest = new(retest)
 	}
 }
 

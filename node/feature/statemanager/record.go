@@ -29,9 +29,10 @@ type record struct {
 	Name   string `msgpack:"n"`
 	Runs   []run  `msgpack:"r"` // oldest first
 
-	Lost   *lostRun `msgpack:"l,omitempty"`
-	Drain  *drain   `msgpack:"d,omitempty"`
-	Retest *retest  `msgpack:"t,omitempty"`
+	Lost  *lostRun `msgpack:"l,omitempty"`
+	Drain *drain   `msgpack:"d,omitempty"`
+
+	PassedHooks *fleet.Digest `msgpack:"h,omitempty"` // the hooks that last passed; nil if none has since a failure
 
 	Forgotten bool `msgpack:"f,omitempty"` // it replaces a damaged record; see forgotten.go
 }

@@ -184,7 +184,7 @@ func (w *world) RunLocal(ctx context.Context, l runcmd.Local) error {
 		}
 	}
 	if l.Hooks != nil && !l.Resume {
-		if strings.HasSuffix(string(l.Document), "in sync") && !l.Hooks.Required() {
+		if strings.HasSuffix(string(l.Document), "in sync") {
 			endLocal(ctx, l, runcmd.Outcome{State: fleet.Success})
 			return nil
 		}
