@@ -129,7 +129,7 @@ var (
 		"applications cannot read parameters at {address}: {cause}", "stop the process that uses that port, or set another port in fleet.yaml: parameters: 127.0.0.1:PORT")
 	ClusterHeldBack = define("ClusterHeldBack", Problem, "A failed change holds a cluster back",
 		"association {name} failed on {host}, which holds its cluster back",
-		"see why with: fleet state history {name} {host}; if it does not recover, store a version that works, with --canary {host}")
+		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that selects {host} and has it as the canary")
 	PatchClusterIncomplete = define("PatchClusterIncomplete", Problem, "A host was patched while its cluster lacked a member",
 		"{details}", "fleet patch report {command}")
 	PatchFailed = define("PatchFailed", Critical, "Patching left a host out of service",
