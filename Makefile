@@ -307,7 +307,7 @@ bench: ## run Go benchmarks (BENCH=PATTERN BENCH_PACKAGES=./node)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout 60m $(BENCH_PACKAGES)
 
 .PHONY: bench-all
-bench-all: ## run every command of docs/reference/performance.md in turn (root; 20 GB of memory, about an hour on 2 cores)
+bench-all: ## run every command of docs/reference/performance.md in turn (root; 20 GB of memory, about two hours on 2 cores)
 	@sed -n 's/^    //p' docs/reference/performance.md | { status=0; while read -r line; do \
 		printf '\n### %s %s\n' "$$(date +%T)" "$$line"; \
 		sh -c "$$line" </dev/null || { echo "### failed"; status=1; }; \
@@ -319,7 +319,7 @@ bench-console: $(WEB_MODULES) build ## measure the web console with a large flee
 	cd $(WEB) && npx playwright test -c bench
 
 .PHONY: bench-copy
-bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent memory (root; 10 GB of memory, about five minutes)
+bench-copy: ## compare fleet cp with clush --copy on 30 hosts, and measure agent memory (root; 10 GB of memory, about seven minutes)
 	LAB=1 $(GO) test -vet=off -tags lab -run '^$$' -bench '^BenchmarkCopy' -benchtime 1x ./scripts/lab
 
 .PHONY: bench-enroll
