@@ -47,9 +47,10 @@ type Association struct {
 	MaxConcurrency string        `json:"MaxConcurrency,omitempty"`
 	MaxErrors      string        `json:"MaxErrors,omitempty"`
 
-	// These scripts run as root, on a host that needs a change. Before takes it out of service, After
-	// returns it, and Health must then pass. With any of them, the members of a cluster change one
-	// at a time, and MaxErrors defaults to 0.
+	// These scripts run as root, on a host that needs a change. A rollout also runs them on a host
+	// that has not passed them yet. Before takes the host out of service, After returns it, and Health
+	// must then pass. With any of them, the members of a cluster change one at a time, and MaxErrors
+	// defaults to 0.
 	Before string `json:"Before,omitempty"`
 	After  string `json:"After,omitempty"`
 	Health string `json:"Health,omitempty"`

@@ -47,9 +47,9 @@ boot or once. The flags replace the whole association; --owner alone changes onl
 owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
 patterns, saved targets and document versions are resolved now.
 
---before, --after and --health run as root, on a host that needs a change or has not passed
-them yet. With any of them, hosts with the same "cluster" label change one at a time, and
---max-errors defaults to 0.
+--before, --after and --health run as root, on a host that needs a change. A rollout also
+runs them on a host that has not passed them yet. With any of them, hosts with the same
+"cluster" label change one at a time, and --max-errors defaults to 0.
 
 With --mode ssm, a change has no canary, and becomes active even if it fails. A failure is
 tried again at the next scheduled time. --concurrency and --max-errors default to 100%, and

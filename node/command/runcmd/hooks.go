@@ -5,7 +5,7 @@ package runcmd
 //
 // A run with hooks takes its host out of service, so it starts with a dry run. If that proves that
 // nothing would change, the steps do not run at all: a change that became necessary a moment later
-// would otherwise be made while the host is in service. Hooks.Required is the exception.
+// would otherwise be made while the host is in service.
 
 import (
 	"bytes"
@@ -87,7 +87,7 @@ func (r *Runner) runAllSteps(ctx context.Context, e *journal.Entry, j *job, past
 	return runResult{steps: steps, whole: documentOutcome(j.steps, outcomes)}
 }
 
-// changeIfNeeded makes a dry run. Unless that shows that nothing would change, it calls
+// changeIfNeeded makes a dry run. If something may change, or the hooks are required, it calls
 // hooks.Before and then runs the steps.
 func (r *Runner) changeIfNeeded(ctx context.Context, e *journal.Entry, j *job, hooks Hooks) runResult {
 	var report changeReport

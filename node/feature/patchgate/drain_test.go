@@ -57,10 +57,11 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 		down   bool
 		wait   string
 		broken bool
+		warns  bool
 	}{
 		"back in service":     {},
 		"changing":            {b: rpc.DrainStateResponse{Changing: true}, wait: "b: an association is changing it"},
-		"failed":              {b: failed("app"), wait: "b: still drained: association app: dead", broken: true},
+		"failed":              {b: failed("app"), wait: "b: still drained: association app: dead", broken: true, warns: true},
 		"association removed": {b: failed("gone")},
 		"down":                {down: true, wait: "b: it has not returned from a change by an association", broken: true},
 	} {
@@ -81,8 +82,7 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 			if kept := hasDrainTurn(l.store.View, "b"); kept != holds {
 				t.Errorf("the condition is kept: %t", kept)
 			}
-			wantWarning := name == "failed"
-			if warnings := New(l).FleetWarnings(); (len(warnings) > 0) != wantWarning {
+			if warnings := New(l).FleetWarnings(); (len(warnings) > 0) != c.warns {
 				t.Errorf("got the warnings %+v", warnings)
 			}
 		})
