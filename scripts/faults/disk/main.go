@@ -121,8 +121,10 @@ func (d *disk) mount() error {
 	return nil
 }
 
+// unmount ends the file system at once. It needs MNT_FORCE, because a mount namespace that was
+// created in the meantime, such as a lab's, has a copy of the mount and would keep it alive.
 func (d *disk) unmount() error {
-	if err := syscall.Unmount(d.dir, syscall.MNT_DETACH); err != nil {
+	if err := syscall.Unmount(d.dir, syscall.MNT_FORCE|syscall.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount %s: %w", d.dir, err)
 	}
 	d.server.Wait()
