@@ -166,6 +166,24 @@ func (f *processes) waitHealthy(limit time.Duration) {
 	})
 }
 
+// waitCaughtUp waits until every voter has applied what the leader has applied by now. A voter
+// answers before that, but a fault on another voter would then be the second one at once.
+func (f *processes) waitCaughtUp(limit time.Duration) {
+	f.t.Helper()
+	f.waitHealthy(limit)
+
+	appliedIndexes := func() (indexes []uint64) {
+		var q fleet.DescribeQuorumResult
+		f.call("DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
+		for _, m := range q.Members {
+			indexes = append(indexes, m.AppliedIndex)
+		}
+		return indexes
+	}
+	newest := slices.Max(appliedIndexes())
+	f.until("every voter has caught up", limit, func() bool { return slices.Min(appliedIndexes()) >= newest })
+}
+
 // TestPowerCuts cuts power to one or all voters at a random write, sync or rename, under a
 // load of reads, writes and commands. The disks keep synced data and a random part of the
 // rest. It runs for FLEET_MINUTES, 10 by default.
@@ -295,14 +313,21 @@ func (s *writeLoad) injectFault(fault string) (struck *host, gap time.Duration) 
 	}
 	c := s.client(others...)
 	defer c.Close()
-	s.until("another leader", time.Minute, func() bool {
+	s.until("a committed write", time.Minute, func() bool {
 		ctx, cancel := context.WithTimeout(s.processes.t.Context(), time.Second)
 		defer cancel()
-		var q fleet.DescribeQuorumResult
-		return c.Call(ctx, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q) == nil && q.Leader != "" && q.Leader != struck.id &&
-			c.Call(ctx, "PutTarget", fleet.PutTargetRequest{Name: "probe", NodeSet: "web1"}, nil) == nil
+		probe := fleet.PutTargetRequest{Name: "probe", Description: time.Now().String(), NodeSet: "web1"}
+		return c.Call(ctx, "PutTarget", probe, nil) == nil
 	})
-	return struck, time.Since(began)
+	gap = time.Since(began)
+
+	// DescribeQuorum waits for voters that do not answer, so it is not part of the gap.
+	var q fleet.DescribeQuorumResult
+	testcheck.NoError(s.processes.t, c.Call(s.processes.t.Context(), "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q))
+	if q.Leader == struck.id {
+		s.processes.t.Errorf("%s committed a write on a %s disk", struck.name, fault)
+	}
+	return struck, gap
 }
 
 func (s *writeLoad) number(h *host) int { return slices.Index(s.hosts, h) }
@@ -357,11 +382,38 @@ func TestFullDisk(t *testing.T) {
 		s.tell("well %d", s.number(h))
 		h.start()
 		healed := time.Now()
-		s.waitHealthy(time.Minute)
+		s.waitCaughtUp(time.Minute)
 		s.checkDurable()
-		t.Logf("%s was full: another leader after %s; it votes again %s after there is room", h.name, gap.Round(time.Millisecond),
+		t.Logf("%s was full: another leader after %s; it has caught up %s after there is room", h.name, gap.Round(time.Millisecond),
 			time.Since(healed).Round(time.Millisecond))
 	}
+}
+
+// restartAfterHang starts a host again after its hung disk has recovered. Until then, the process
+// could not exit.
+//
+// A hung disk can also freeze the whole process, because the store is mapped into its memory. The
+// other voters then elect a leader as after a crash, and the host continues as after a pause. It
+// must exit only if it has declared its disk failed since the given number of reports.
+func (s *writeLoad) restartAfterHang(h *host, earlierReports int) {
+	s.processes.t.Helper()
+	select {
+	case <-h.done:
+		h.start()
+	case <-time.After(10 * time.Second):
+		if s.hangReports(h) > earlierReports {
+			s.processes.t.Fatalf("%s is still running on a disk that it declared failed", h.name)
+		}
+		s.processes.t.Logf("%s was frozen while its disk hung", h.name)
+	}
+}
+
+// hangReports counts how often a host has logged that its disk hangs.
+func (s *writeLoad) hangReports(h *host) int {
+	s.processes.t.Helper()
+	log, err := os.ReadFile(h.log.Name())
+	testcheck.NoError(s.processes.t, err)
+	return strings.Count(string(log), "the disk has not responded")
 }
 
 // TestHungDisk makes the leader's disk hang, or fail every sync.
@@ -372,17 +424,20 @@ func TestHungDisk(t *testing.T) {
 		if i%2 == 1 {
 			fault, limit = "broken", 2*time.Second
 		}
+		earlierReports := s.hangReports(s.leader(nil))
 		h, gap := s.injectFault(fault)
 		if gap > limit {
 			t.Errorf("%s: another leader after %s, at most %s are promised", fault, gap, limit)
 		}
 		if fault == "broken" {
 			s.waitExit(h, 10*time.Second)
+			s.tell("well %d", s.number(h))
+			h.start()
+		} else {
+			s.tell("well %d", s.number(h))
+			s.restartAfterHang(h, earlierReports)
 		}
-		s.tell("well %d", s.number(h))
-		s.waitExit(h, 10*time.Second) // a process cannot exit while it is blocked on disk I/O
-		h.start()
-		s.waitHealthy(time.Minute)
+		s.waitCaughtUp(time.Minute)
 		s.checkDurable()
 		t.Logf("the disk of %s was %s: another leader after %s", h.name, fault, gap.Round(time.Millisecond))
 	}
