@@ -36,7 +36,7 @@ func parseRealms(output string) (realms []realm) {
 			realms = append(realms, realm{domain: key})
 			continue
 		}
-		if len(realms) == 0 {
+		if len(realms) == 0 || value == "" {
 			continue
 		}
 
