@@ -119,9 +119,8 @@ func (q *Quorum) barrier() error {
 	return q.wait(func() raft.Future { return q.raft.Barrier(enqueueTimeout) })
 }
 
-// wait runs a Raft call and waits for its result. Raft completes every call unless it is shut
-// down, which Close does only when no call is pending, or its store hangs. In that case q.dead
-// is closed, and the goroutine leaks until the process exits.
+// wait runs a Raft call and waits for its result. It returns early if the store fails, because
+// Raft may then never complete the call.
 func (q *Quorum) wait(call func() raft.Future) error {
 	if !q.calls.enter() {
 		return raft.ErrRaftShutdown
@@ -130,7 +129,7 @@ func (q *Quorum) wait(call func() raft.Future) error {
 	done := make(chan error, 1)
 	go func() {
 		defer q.calls.leave()
-		done <- call().Error()
+		done <- q.await(call())
 	}()
 	select {
 	case err := <-done:

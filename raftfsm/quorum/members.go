@@ -135,7 +135,7 @@ func (q *Quorum) waitContext(ctx context.Context, call func() raft.Future) error
 	go func() { // Close waits for it
 		defer q.calls.leave()
 		f := call()
-		err := f.Error()
+		err := q.await(f)
 		if err != nil {
 			// An entry that reached the log may still be committed, despite the error.
 			indexed, ok := f.(raft.IndexFuture)

@@ -118,7 +118,7 @@ func (q *Quorum) awaitTurn(ctx context.Context, check func() error) (endTurn fun
 
 func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {
 	f := q.raft.ApplyLog(raft.Log{Data: b}, enqueueTimeout)
-	if err := f.Error(); err != nil {
+	if err := q.await(f); err != nil {
 		inLog := f.Index() != 0
 		return raftfsm.Answer{}, q.translateRaftError(err, inLog)
 	}

@@ -116,6 +116,7 @@ type Quorum struct {
 	workers  sync.WaitGroup // background goroutines
 	calls    gate           // pending Raft calls, which must finish before shutdown
 	dead     chan struct{}  // closed when a store failed
+	stopped  chan struct{}  // closed when Raft's goroutines have exited
 	failOnce sync.Once      // handles only the first store failure
 
 	admission admission // whether this host has passed the rollback check

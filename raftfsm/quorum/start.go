@@ -46,6 +46,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 		log:           cfg.Logger,
 		stores:        s,
 		dead:          make(chan struct{}),
+		stopped:       make(chan struct{}),
 		changed:       make(chan struct{}),
 		commitSignal:  make(chan struct{}, 1),
 		proposalSlots: semaphore.NewWeighted(maxProposals),

@@ -84,7 +84,7 @@ func (q *Quorum) close(ctx context.Context) error {
 
 // drainAndStop drains pending calls and stops Raft.
 func (q *Quorum) drainAndStop(ctx context.Context) error {
-	// Drain first: Raft drops queued calls on shutdown, and their callers would block forever.
+	// Drain first: Raft drops queued calls on shutdown, so their callers would get no result.
 	if err := q.calls.close(ctx, q.dead); err != nil {
 		return fmt.Errorf("close quorum: wait for pending calls: %w", err)
 	}
@@ -98,6 +98,7 @@ func (q *Quorum) drainAndStop(ctx context.Context) error {
 	go func() { // leaks until the process exits if Raft hangs
 		defer close(done)
 		_ = ended.Error() // waits; always nil
+		close(q.stopped)
 		q.workers.Wait()
 		q.stream.wait()
 	}()
