@@ -26,6 +26,11 @@ func TestOnlyTheNextPageReusesASurvey(t *testing.T) {
 				t.Errorf("%s has survey %d, want %d", what, got, want)
 			}
 		}
+		kept := func() int {
+			table.mu.Lock()
+			defer table.mu.Unlock()
+			return len(table.kept)
+		}
 		want("the first page", read("a", "x", "", "2"), 1)
 		want("another key", read("b", "x", "2", ""), 2)
 		want("another filter", read("a", "y", "2", ""), 3)
@@ -40,9 +45,9 @@ func TestOnlyTheNextPageReusesASurvey(t *testing.T) {
 		for i := range 2 * maxKeptSurveys {
 			read("a", fmt.Sprint(i), "", "2")
 		}
-		want("the number of abandoned listings", len(table.kept), maxKeptSurveys)
+		want("the number of abandoned listings", kept(), maxKeptSurveys)
 		time.Sleep(surveyLife)
 		synctest.Wait()
-		want("that number after a minute", len(table.kept), 0)
+		want("that number after a minute", kept(), 0)
 	})
 }
