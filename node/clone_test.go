@@ -21,7 +21,10 @@ func (b *simulation) clone(name string, edit func(*enrollment.Machine)) {
 	testcheck.NoError(b.t, os.CopyFS(b.data("copy"), os.DirFS(b.data(name))))
 	keys, _ := filepath.Glob(b.data("copy/keys/*"))
 	for _, key := range keys {
-		testcheck.NoError(b.t, os.Chmod(key, 0o600)) // CopyFS widens modes
+		info, err := os.Stat(key)
+		testcheck.NoError(b.t, err)
+		ownerOnly := info.Mode().Perm() & 0o700 // CopyFS widens modes
+		testcheck.NoError(b.t, os.Chmod(key, ownerOnly))
 	}
 	b.editMachine("copy", edit)
 }
