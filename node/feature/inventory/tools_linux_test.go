@@ -13,6 +13,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/pkgmanager/pkgtest"
+	"fleet/node/system/sysfile"
 )
 
 // These tests compare the collectors with standard tools on this machine. A test is skipped if
@@ -218,13 +219,20 @@ func TestAgainstLsblk(t *testing.T) {
 	same(t, "lsblk", lines(list, func(d inventoryspec.Disk) string { return d.Name + " " + string(d.Size) }), want)
 }
 
+// TestAgainstDf compares only local file systems. The inventory does not measure remote ones, and
+// df omits other users' FUSE mounts.
 func TestAgainstDf(t *testing.T) {
+	isRemote := func(fileSystem string) bool { return isRemoteMount(sysfile.Mount{Type: fileSystem}) }
 	var want []string
 	for _, line := range tool(t, "df", "--output=target,fstype,size", "-B1", "-x", "tmpfs", "-x", "devtmpfs", "-x", "overlay", "-x", "squashfs", "-x", "efivarfs")[1:] {
-		want = append(want, strings.Join(strings.Fields(line), " "))
+		fields := strings.Fields(line)
+		if fileSystem := fields[len(fields)-2]; !isRemote(fileSystem) {
+			want = append(want, strings.Join(fields, " "))
+		}
 	}
 	list, err := host{"/"}.mounts()
 	testcheck.NoError(t, err)
+	list = slices.DeleteFunc(list, func(m inventoryspec.Mount) bool { return isRemote(m.FileSystem) })
 	same(t, "df", lines(list, func(m inventoryspec.Mount) string { return m.Path + " " + m.FileSystem + " " + string(m.Size) }), want)
 }
 
