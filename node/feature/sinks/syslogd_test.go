@@ -58,32 +58,42 @@ func (s *syslogd) start(conf, program string, args ...string) {
 	s.t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 }
 
-// send waits until the server listens.
-func (s *syslogd) send(scheme, port, framing string) (err error) {
+// send delivers events that the server must accept.
+func (s *syslogd) send(scheme, port, framing string) {
+	s.t.Helper()
 	n := syslogTo(scheme+"://"+s.addresses[port], s.ca)
-	if n.Syslog.Framing = framing; port == "MUTUAL" {
+	n.Syslog.Framing = framing
+	if port == "MUTUAL" {
 		n.ClientCert, n.ClientKey = s.cert, s.key
 	}
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		if err = sendOnce(s.t, n, hostileEvents()); err == nil {
-			s.sent += len(hostileTexts)
-		}
-		if err == nil || !strings.Contains(err.Error(), "refused") {
-			break
-		}
-	}
-	return err
+	testcheck.NoError(s.t, s.sendWhenListening(func() error { return sendOnce(s.t, n, hostileEvents()) }))
+	s.sent += len(hostileTexts)
 }
 
-// check tries the port that requires a client certificate, then checks all that was logged.
-func (s *syslogd) check(framing string) {
-	testcheck.NoError(s.t, s.send("tls", "MUTUAL", framing))
-	otherCert, otherKey := selfSigned(s.t, "other")
-	for _, pair := range [][2]string{{}, {otherCert, otherKey}} {
-		n := syslogTo("tls://"+s.addresses["MUTUAL"], s.ca)
-		n.Syslog.Framing, n.ClientCert, n.ClientKey = framing, pair[0], pair[1]
-		wantFailure(s.t, sendOnce(s.t, n, sampleMessage()), "check --client-cert", false)
+// wantRejected sends to the port that requires a client certificate, with a pair that it must reject.
+func (s *syslogd) wantRejected(framing, cert, key string) {
+	s.t.Helper()
+	n := syslogTo("tls://"+s.addresses["MUTUAL"], s.ca)
+	n.Syslog.Framing, n.ClientCert, n.ClientKey = framing, cert, key
+	err := s.sendWhenListening(func() error { return sendOnce(s.t, n, sampleMessage()) })
+	wantFailure(s.t, err, "check --client-cert", false)
+}
+
+// sendWhenListening repeats send while the server is still starting.
+func (s *syslogd) sendWhenListening(send func() error) error {
+	deadline := time.Now().Add(time.Minute)
+	for {
+		err := send()
+		starting := err != nil && strings.Contains(err.Error(), "refused")
+		if !starting || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(100 * time.Millisecond)
 	}
+}
+
+// checkLog checks that the server logged exactly what was sent.
+func (s *syslogd) checkLog() {
 	var out []byte
 	for deadline := time.Now().Add(time.Minute); strings.Count(string(out), "\n") != s.sent; time.Sleep(100 * time.Millisecond) {
 		if out, _ = os.ReadFile(filepath.Join(s.dir, "out")); time.Now().After(deadline) {
@@ -99,11 +109,36 @@ func (s *syslogd) check(framing string) {
 	}
 }
 
+// Each TLS connection gets a server of its own. The OpenSSL driver of rsyslog 8.2302 closes a
+// socket twice, which can break the next connection.
 func TestRsyslog(t *testing.T) {
+	otherCert, otherKey := selfSigned(t, "other")
+	cases := map[string]func(s *syslogd){
+		"without TLS": func(s *syslogd) {
+			s.send("tcp", "TCP", "")
+			s.send("tcp", "TCP", fleet.FramingNewline)
+			s.send("udp", "UDP", "")
+		},
+		"octet counting":      func(s *syslogd) { s.send("tls", "TLS", "") },
+		"newlines":            func(s *syslogd) { s.send("tls", "TLS", fleet.FramingNewline) },
+		"client certificate":  func(s *syslogd) { s.send("tls", "MUTUAL", "") },
+		"no certificate":      func(s *syslogd) { s.wantRejected("", "", "") },
+		"another certificate": func(s *syslogd) { s.wantRejected("", otherCert, otherKey) },
+	}
 	for _, driver := range []string{"ossl", "gtls"} {
-		t.Run(driver, func(t *testing.T) {
-			s := newSyslogd(t, "RSYSLOG_ROOT")
-			s.start(`global(defaultNetstreamDriverCAFile="DIR/clients" defaultNetstreamDriverCertFile="DIR/cert" defaultNetstreamDriverKeyFile="DIR/key")
+		for name, connect := range cases {
+			t.Run(driver+"/"+name, func(t *testing.T) {
+				s := startRsyslog(t, driver)
+				connect(s)
+				s.checkLog()
+			})
+		}
+	}
+}
+
+func startRsyslog(t *testing.T, driver string) *syslogd {
+	s := newSyslogd(t, "RSYSLOG_ROOT")
+	s.start(`global(defaultNetstreamDriverCAFile="DIR/clients" defaultNetstreamDriverCertFile="DIR/cert" defaultNetstreamDriverKeyFile="DIR/key")
 module(load="imudp") module(load="imptcp") module(load="imtcp" streamDriver.name="`+driver+`" streamDriver.mode="1")
 input(type="imudp" address="127.0.0.1" port="UDP") input(type="imptcp" address="127.0.0.1" port="TCP")
 input(type="imtcp" address="127.0.0.1" port="TLS" streamDriver.authMode="anon")
@@ -111,14 +146,7 @@ input(type="imtcp" address="127.0.0.1" port="MUTUAL" streamDriver.authMode="x509
 template(name="t" type="string" string="%syslogseverity-text% %app-name% %msgid% %msg%\n")
 if $inputname != "rsyslogd" then action(type="omfile" file="DIR/out" template="t")
 `, "rsyslogd", "-n", "-iNONE", "-f", filepath.Join(s.dir, "conf"), "-M", filepath.Join(s.lib, "rsyslog"))
-			for _, framing := range []string{"", fleet.FramingNewline} {
-				testcheck.NoError(t, s.send("tcp", "TCP", framing))
-				testcheck.NoError(t, s.send("tls", "TLS", framing))
-			}
-			testcheck.NoError(t, s.send("udp", "UDP", ""))
-			s.check("")
-		})
-	}
+	return s
 }
 
 func TestSyslogNG(t *testing.T) {
@@ -136,7 +164,12 @@ log {
 };
 `, "syslog-ng", "-F", "--no-caps", "--module-path", strings.Join(modules, ":"), "-f", filepath.Join(s.dir, "conf"),
 		"-R", filepath.Join(s.dir, "persist"), "-p", filepath.Join(s.dir, "pid"), "-c", filepath.Join(s.dir, "control"))
-	testcheck.NoError(t, s.send("tcp", "OCTETS", ""))
-	testcheck.NoError(t, s.send("tcp", "TCP", fleet.FramingNewline))
-	s.check(fleet.FramingNewline)
+	s.send("tcp", "OCTETS", "")
+	s.send("tcp", "TCP", fleet.FramingNewline)
+	s.send("tls", "MUTUAL", fleet.FramingNewline)
+
+	otherCert, otherKey := selfSigned(t, "other")
+	s.wantRejected(fleet.FramingNewline, "", "")
+	s.wantRejected(fleet.FramingNewline, otherCert, otherKey)
+	s.checkLog()
 }
