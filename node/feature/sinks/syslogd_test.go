@@ -94,12 +94,20 @@ func (s *syslogd) sendWhenListening(send func() error) error {
 
 // checkLog checks that the server logged exactly what was sent.
 func (s *syslogd) checkLog() {
+	deadline := time.Now().Add(time.Minute)
 	var out []byte
-	for deadline := time.Now().Add(time.Minute); strings.Count(string(out), "\n") != s.sent; time.Sleep(100 * time.Millisecond) {
-		if out, _ = os.ReadFile(filepath.Join(s.dir, "out")); time.Now().After(deadline) {
-			s.t.Fatalf("got %d lines, want %d", strings.Count(string(out), "\n"), s.sent)
+	for {
+		out, _ = os.ReadFile(filepath.Join(s.dir, "out")) // the first message creates it
+		logged := strings.Count(string(out), "\n")
+		if logged == s.sent {
+			break
 		}
+		if logged > s.sent || time.Now().After(deadline) {
+			s.t.Fatalf("got %d lines, want %d", logged, s.sent)
+		}
+		time.Sleep(100 * time.Millisecond)
 	}
+
 	for line := range strings.Lines(string(out)) {
 		var e fleet.Event
 		severity, text, _ := strings.Cut(line, " fleet alerts ")
