@@ -219,20 +219,26 @@ func TestAgainstLsblk(t *testing.T) {
 	same(t, "lsblk", lines(list, func(d inventoryspec.Disk) string { return d.Name + " " + string(d.Size) }), want)
 }
 
-// TestAgainstDf compares only local file systems. The inventory does not measure remote ones, and
-// df omits other users' FUSE mounts.
 func TestAgainstDf(t *testing.T) {
 	isRemote := func(fileSystem string) bool { return isRemoteMount(sysfile.Mount{Type: fileSystem}) }
 	var want []string
+	listed := map[string]bool{}
 	for _, line := range tool(t, "df", "--output=target,fstype,size", "-B1", "-x", "tmpfs", "-x", "devtmpfs", "-x", "overlay", "-x", "squashfs", "-x", "efivarfs")[1:] {
 		fields := strings.Fields(line)
-		if fileSystem := fields[len(fields)-2]; !isRemote(fileSystem) {
-			want = append(want, strings.Join(fields, " "))
+		path := strings.Join(fields[:len(fields)-2], " ")
+		fileSystem, size := fields[len(fields)-2], fields[len(fields)-1]
+		if isRemote(fileSystem) {
+			size = "" // the inventory does not measure these
 		}
+		listed[path] = true
+		want = append(want, path+" "+fileSystem+" "+size)
 	}
 	list, err := host{"/"}.mounts()
 	testcheck.NoError(t, err)
-	list = slices.DeleteFunc(list, func(m inventoryspec.Mount) bool { return isRemote(m.FileSystem) })
+
+	// df omits mounts that it cannot read, such as other users' FUSE mounts.
+	omitted := func(m inventoryspec.Mount) bool { return isRemote(m.FileSystem) && !listed[m.Path] }
+	list = slices.DeleteFunc(list, omitted)
 	same(t, "df", lines(list, func(m inventoryspec.Mount) string { return m.Path + " " + m.FileSystem + " " + string(m.Size) }), want)
 }
 
