@@ -37,6 +37,7 @@ stored=(
   node/cluster/backup
   node/cluster/enrollment
   node/cluster/rootrecovery
+  node/command/journal
   node/feature/paramendpoint
   node/feature/statemanager
   node/feature/inventorydb

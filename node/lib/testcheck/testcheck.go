@@ -48,6 +48,17 @@ func Corpora(t testing.TB) []string {
 	return dirs
 }
 
+// CorporaSince is like Corpora, for a format that the given release introduced.
+func CorporaSince(t testing.TB, release string) []string {
+	t.Helper()
+	dirs := Corpora(t)
+	first := slices.Index(dirs, filepath.Join("testdata", "corpus", release))
+	if first < 0 {
+		t.Fatalf("testdata/corpus has no release %s", release)
+	}
+	return dirs[first:]
+}
+
 // ChildInput returns the absolute path of a file that only a child process reads. Go's test cache
 // cannot see that, and would report a stale pass after the file changes, so this reads it too.
 func ChildInput(t testing.TB, name string) string {

@@ -2,6 +2,7 @@ package files
 
 import (
 	"os"
+	"slices"
 	"testing"
 
 	"fleet/node/command/runcmd"
@@ -37,6 +38,24 @@ func TestCorpus(t *testing.T) {
 		}
 		if !corpusStep(dir, "other.service").hasMissedReload() {
 			t.Errorf("%s: a service that has not loaded the file would not be reloaded", dir)
+		}
+	}
+}
+
+// The markers of each release since 0.5.0 still locate the secrets in a file.
+func TestCorpusSecretMarkers(t *testing.T) {
+	const (
+		path = "/etc/app.conf"
+		line = "password = (secret /db/password)"
+	)
+	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
+		testcheck.NoError(t, corpusStep(dir, "app.service").markSecret(path, content{masked: "port = 80\n" + line + "\n"}))
+	}
+
+	for _, dir := range testcheck.CorporaSince(t, "0.5.0") {
+		got := readMarker(corpusStep(dir, "app.service").secretMarker(path))
+		if got.Path != path || !slices.Equal(got.Lines, []string{line}) {
+			t.Errorf("%s: got %+v, want the line %q of %s", dir, got, line, path)
 		}
 	}
 }
