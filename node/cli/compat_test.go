@@ -32,9 +32,7 @@ type correction struct {
 }
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
-var corrections = []correction{
-	{script: "quorum-recover", line: 25, text: `stdout '"Epoch": 2'`, reason: "a counted epoch could lose to an earlier recovery"},
-}
+var corrections = []correction{}
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.

@@ -5,6 +5,7 @@ package upgrade
 import (
 	"encoding/json"
 	"os"
+	"slices"
 	"testing"
 
 	"fleet/node/lib/testcheck"
@@ -12,19 +13,30 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestReleasedBackups has each client back up a fleet of this tree, and one of a future
-// release with the next feature level. Every backup must restore whole.
+// TestReleasedBackups covers the oldest client that can back up newer fleets, and the latest ones.
 func TestReleasedBackups(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, map[string]string{
-		"0.2.0":    Binary(t, "0.2.0"),
-		"0.3.0":    Binary(t, "0.3.0"),
-		"0.4.0":    Binary(t, "0.4.0"),
-		"previous": thisBinary(t),
-		"this":     thisBinary(t),
-		"next":     nextLevelBinary(t),
-	})
-	clients := []string{"0.2.0", "0.3.0", "0.4.0", "this"}
+	backUpNewerFleets(t, "0.2.0", "0.4.0", "0.5.0", "this")
+}
+
+// TestOtherReleasedBackups covers the remaining clients. Each costs a build of its release.
+func TestOtherReleasedBackups(t *testing.T) {
+	testcheck.Longest(t)
+	t.Parallel()
+	backUpNewerFleets(t, "0.3.0")
+}
+
+// backUpNewerFleets has each client back up a fleet of this tree, and one of a future
+// release with the next feature level. Every backup must restore whole.
+func backUpNewerFleets(t *testing.T, clients ...string) {
+	binaries := map[string]string{"previous": thisBinary(t), "this": thisBinary(t), "next": nextLevelBinary(t)}
+	for _, cli := range clients {
+		if cli != "this" {
+			binaries[cli] = Binary(t, cli)
+		}
+	}
+	w := newWorld(t, binaries)
+
 	levels := map[string]uint32{"this": entry.MaxLevel, "next": entry.MaxLevel + 1}
 	for release, pinned := range releases {
 		levels[release] = pinned.level
@@ -33,10 +45,12 @@ func TestReleasedBackups(t *testing.T) {
 	w.populate()
 	w.populateLevel5()
 	w.populateLevel6()
+	w.populateLevel7()
 	w.sendPatchRun()
 	w.mustFleet("this", "operator", "add", "cron", "--may", "CreateBackup", "--new", w.path("cron"))
 	definitions := w.definitions("this")
-	level6Data := w.outputs("this", level6Listings...)
+	listings := slices.Concat(level6Listings, level7Listings)
+	listed := w.outputs("this", listings...)
 
 	h := w.hosts[0]
 	for _, server := range []string{"this", "next"} {
@@ -72,7 +86,7 @@ func TestReleasedBackups(t *testing.T) {
 			w.await(h.name+" to lead", h.ready)
 
 			w.same("the backup of "+cli, definitions, w.definitions(server))
-			w.same("the backup of "+cli, level6Data, w.outputs(server, level6Listings...))
+			w.same("the backup of "+cli, listed, w.outputs(server, listings...))
 			w.same("the backup of "+cli, commands, w.outputs(server, "command ls -o json"))
 		}
 	}
@@ -152,6 +166,10 @@ func (w *world) populateRelease(release string) []string {
 	if level >= 6 {
 		w.populateLevel6()
 		lines = append(lines, level6Listings...)
+	}
+	if level >= 7 {
+		w.populateLevel7()
+		lines = append(lines, level7Listings...)
 	}
 
 	w.mustFleet("previous", "target", "put", "pair", "--node", "h1", "--node", "h4")

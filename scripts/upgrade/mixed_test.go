@@ -46,16 +46,33 @@ func (w *world) upAndDown() *rand.Rand {
 // Nothing that was acknowledged is lost, and all data and permissions stay the same.
 func TestMixedVersions(t *testing.T) {
 	t.Parallel()
-	w := newMixedWorld(t, Last)
-	if got := string(w.mustFleet("previous", "version", "-o", "name")); got != Last+"\n" {
-		t.Fatalf("release %s reports the version %q", Last, got)
+	mixVersions(t, Last)
+}
+
+// TestUpgradeToLevel7 does the same from release 0.4.0, across feature level 7.
+func TestUpgradeToLevel7(t *testing.T) {
+	testcheck.Longest(t)
+	t.Parallel()
+	mixVersions(t, "0.4.0")
+}
+
+// mixVersions runs that scenario for release 0.4.0 or a later one.
+func mixVersions(t *testing.T, release string) {
+	w := newMixedWorld(t, release)
+	if got := string(w.mustFleet("previous", "version", "-o", "name")); got != release+"\n" {
+		t.Fatalf("release %s reports the version %q", release, got)
 	}
 
 	w.populate()
 	w.populateLevel5()
 	w.populateLevel6()
+	listings := level6Listings
+	if releases[release].level >= 7 {
+		w.populateLevel7()
+		listings = slices.Concat(listings, level7Listings)
+	}
 	w.installPackage("previous", "changed: installed monitor 1.0")
-	level6Data := w.outputs("previous", level6Listings...)
+	listed := w.outputs("previous", listings...)
 
 	w.sendPatchRun()
 	restore := w.upgradeUnderLoad(func() {
@@ -63,7 +80,7 @@ func TestMixedVersions(t *testing.T) {
 		w.sendPatchRun()
 	})
 
-	w.same("level 6 data after the upgrade", level6Data, w.outputs("previous", level6Listings...))
+	w.same("listings after the upgrade", listed, w.outputs("previous", listings...))
 	w.installPackage("this", "monitor 1.0 is already installed")
 	for cli := range w.binaries {
 		w.mustFleet(cli, "runbook", "run", "locking")
@@ -71,7 +88,7 @@ func TestMixedVersions(t *testing.T) {
 	w.previousAcceptsTrustFloors()
 
 	restore(w.hosts[3], "deploy")
-	w.same("level 6 data after the restore", level6Data, w.outputsAt(w.hosts[3], "previous", level6Listings...))
+	w.same("listings after the restore", listed, w.outputsAt(w.hosts[3], "previous", listings...))
 }
 
 // TestUpgradeToLevel6 does the same from release 0.3.0, across feature level 6.
