@@ -16,7 +16,7 @@ import (
 // Feature levels. A release that adds an entry kind or changes its meaning must add a level.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 7 // the highest level that this release supports
+	MaxLevel  uint32 = 8 // the highest level that this release supports
 	PackLevel uint32 = 4 // voters pack small outputs (node/system/blob), since no older binary can rejoin
 	RoleLevel uint32 = 5 // roles, leases, service accounts and signed labels
 
@@ -51,6 +51,8 @@ const (
 	BackupKeysLevel    uint32 = 7 // scheduled backups include the voter's host identity
 	DrainLevel         uint32 = 7 // associations have hooks; templates list hosts; voters replace offline canaries
 	ExtendLevel        uint32 = 7 // the leader extends deadlines for online hosts, and names the targets that it did not attempt
+
+	TrustLevel uint32 = 8 // voters attest the expiry of a parameter; eligible hosts have a committed key; stricter names of personal accounts
 )
 
 // ErrPatchLevel rejects a definition that voters below PatchLevel cannot read.
