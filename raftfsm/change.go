@@ -111,6 +111,8 @@ func (s *step) applyChange(change *entry.ChangeV1) error {
 		written = append(written, ids...)
 	}
 
+	s.retry = len(written) == 0
+
 	if err := checkWrittenOnce(written); err != nil {
 		return err
 	}

@@ -63,6 +63,10 @@ type Answer struct {
 
 	Err   error  // why the entry was rejected; the same on every replica
 	Index uint64 // the entry's log index
+
+	// Retry means that the entry was accepted but wrote nothing, because its signed requests were
+	// applied before.
+	Retry bool
 }
 
 // FSM is the state machine of one replica. Raft serializes Apply, Snapshot and Restore; the
@@ -176,7 +180,7 @@ func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit
 		s.audit(body, value, f.trail)
 		txn.Commit()
 	}
-	return Answer{Value: value, Index: index}
+	return Answer{Value: value, Index: index, Retry: s.retry}
 }
 
 // step holds the context for applying one entry.
@@ -189,6 +193,7 @@ type step struct {
 	draft  bool // see FSM.Draft
 	replay bool // Restore is replaying an appointment and has not loaded the feature level yet
 
+	retry   bool                // see Answer.Retry
 	by      *fleet.Operator     // the entry's signer; nil if the entry is unsigned or a retry
 	object  string              // name of the object that the request created or changed
 	request any                 // the parsed request, if the audit trail needs it

@@ -44,6 +44,7 @@ func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object strin
 				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
 					"the nonce of this request was used for another request")
 			}
+			s.retry = true
 			return answer(s, used.Object), nil
 		}
 		if s.NonceCount(p.Key) >= MaxNonces {

@@ -31,9 +31,6 @@ func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1,
 	if err != nil {
 		return err
 	}
-	if string(cmd.ID) != e.ID {
-		return nil // a retry, for which Apply returns the original response
-	}
 
 	// The patch groups of the targets select the baselines.
 	store := c.cfg.FSM.Store().Snapshot()

@@ -37,45 +37,49 @@ func (c *Control) applyChange(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkLeaderClock(whole); err != nil {
 		return nil, err
 	}
-	if err := c.checkChange(ctx, change, whole, proof); err != nil {
+	if err := checkSameSigner(change, proof); err != nil {
 		return nil, err
 	}
+	if _, isRetry := c.answerToRetry(whole, change.Parts[0].Proof); isRetry {
+		return json.Marshal(struct{}{})
+	}
 
+	if err := c.checkChange(ctx, change, whole); err != nil {
+		return nil, err
+	}
 	if err := c.proposeFragments(ctx, whole); err != nil {
 		return nil, err
 	}
 	return json.Marshal(struct{}{})
 }
 
-// checkChange returns the reason to reject a change, if any. proof is that of the whole request,
-// and has been verified.
-func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole *entry.Change, proof []byte) error {
-	// The errors of checkParts reveal objects that the parts' signer may read, but it verifies no
-	// signatures. So the parts must name the verified sender, who could otherwise pose as another
-	// operator. FirstProof ensures that all parts name the same signer.
+// checkSameSigner requires that a change has parts, and that they name its sender. proof is that of
+// the whole request, and has been verified.
+//
+// The errors of checkParts reveal objects that the parts' signer may read, but it verifies no
+// signatures. The sender could otherwise pose as another operator.
+func checkSameSigner(change *entry.ChangeV1, proof []byte) error {
 	sender, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
 	}
-	signer, err := change.FirstProof()
+	signer, err := change.FirstProof() // it ensures that all parts name the same signer
 	if err != nil {
 		return err
 	}
 	if signer.Operator != sender.Operator || signer.Key != sender.Key {
 		return fleet.Errorf(fleet.Unauthenticated, "the change and its parts have different signers")
 	}
+	return nil
+}
 
+// checkChange returns the reason to reject a new change, if any.
+func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole *entry.Change) error {
 	_, dryRunErr := c.dryRun(ctx, whole)
 
 	// If the state has changed since the client planned the change, the client must plan it again.
 	// Errors in single parts could be mere consequences, so they are not reported.
 	if e, ok := errors.AsType[*fleet.Error](dryRunErr); ok && e.Code == fleet.CodeChangeOutdated {
-		return dryRunErr
-	}
-
-	// The state stores the nonce of each applied request. A retry writes nothing, so its parts need
-	// not be valid in the current state.
-	if isRetry := c.cfg.FSM.Store().Nonce(signer.Key, signer.Nonce) != nil; isRetry {
 		return dryRunErr
 	}
 

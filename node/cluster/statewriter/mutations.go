@@ -186,6 +186,12 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 		ExecutionSeconds: uint32(seconds),
 	}
 	e.ID = id
+
+	// commandFor misses a command to which a leader of an earlier release gave a random ID.
+	if answer, isRetry := c.answerToRetry(e, proof); isRetry {
+		return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(answer.(*fleet.Command))})
+	}
+
 	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
 		return nil, err
 	}

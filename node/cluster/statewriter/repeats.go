@@ -1,8 +1,9 @@
 package statewriter
 
-// A client that retries SendCommand must not start a second command. Each request comes with a proof,
-// the operator's signature, and a retry has the same nonce in its proof. The state machine recognizes
-// a nonce only until the proof expires, but a retry can come later than that.
+// This file recognizes retries. Each request comes with a proof, the operator's signature, and a retry
+// has the same nonce in its proof. The state machine recognizes a nonce until the proof expires.
+//
+// A client that retries SendCommand must not start a second command, even if it comes later than that.
 //
 // The start of a command's ID is therefore derived from the operator and the nonce. A search for that
 // prefix finds the command for as long as it is stored. The rest of the ID is random, so that a client
@@ -14,6 +15,23 @@ import (
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
+
+// answerToRetry returns the original answer if an entry only repeats signed requests that were applied.
+// proof is that of its first request.
+//
+// A retry needs none of the leader's checks, and may no longer pass them. In return, the caller must not
+// propose it: the record of its nonce can expire on the way, and Apply would then take it for new.
+func (c *Control) answerToRetry(body entry.Body, proof []byte) (answer any, isRetry bool) {
+	// Most requests are new, and this saves their dry run. A known nonce proves nothing, because its
+	// record may have expired or belong to another request.
+	p, err := identity.ParseProof(proof)
+	if err != nil || c.cfg.FSM.Store().Nonce(p.Key, p.Nonce) == nil {
+		return nil, false
+	}
+
+	a := c.cfg.FSM.Try(body)
+	return a.Value, a.Retry
+}
 
 // derivedPrefix is the length of the part of a command's ID that is not random.
 const derivedPrefix = len("01234567-89ab-")

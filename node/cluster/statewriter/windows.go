@@ -14,7 +14,6 @@ import (
 
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
@@ -100,11 +99,16 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 	if c.cfg.FSM.Store().Features() < entry.RoundLevel && entry.NeedsRoundLevel(body) {
 		return nil, entry.ErrPackedRollout
 	}
-	if err := c.checkSignal(ctx, req, body, proof); err != nil {
+
+	signal := &entry.Signal{Authority: c.newAuthority(body, proof)}
+	if id, isRetry := c.answerToRetry(signal, proof); isRetry {
+		return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id.(string)})
+	}
+	if err := c.checkSignal(ctx, req, proof); err != nil {
 		return nil, err
 	}
 
-	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.newAuthority(body, proof)})
+	id, err := proposeAs[string](ctx, c, signal)
 	if err != nil {
 		return nil, err
 	}
@@ -113,14 +117,11 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 
 // checkSignal rejects a signal early if the voters would decline or ignore it, so that the operator
 // gets the reason. It checks only approvals, and starts that carry their own content.
-func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, proof []byte) error {
+func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, proof []byte) error {
 	if req.Content == "" && req.Action != fleet.SignalApprove {
 		return nil
 	}
 
-	if err := c.authenticate(policy.SignalExecution, body, proof); err != nil {
-		return err
-	}
 	by, err := c.signer(proof)
 	if err != nil {
 		return err
@@ -133,14 +134,6 @@ func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, pr
 	}
 
 	view := c.cfg.FSM.Store().Snapshot().View
-	signed, err := identity.ParseProof(proof)
-	if err != nil {
-		return err
-	}
-	if alreadyApplied := view.Nonce(signed.Key, signed.Nonce) != nil; alreadyApplied {
-		return nil // a retried request gets its original response
-	}
-
 	if req.Action == fleet.SignalStart {
 		return withField(engine.CheckStart(view, req, by, in))
 	}

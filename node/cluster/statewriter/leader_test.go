@@ -1,0 +1,270 @@
+package statewriter
+
+// This file has a leader for tests: a Control with a real state machine and a real Raft log, whose
+// only voter it is. Use it inside synctest.Test, where sleeping advances fleet time.
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"log/slog"
+	"net"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/quorum"
+	"fleet/raftfsm/state"
+)
+
+// proofLife is how long the tests' signatures are valid.
+const proofLife = time.Minute
+
+var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
+
+// keyOf returns the key of an operator or a host.
+func keyOf(name string) identity.PrivateKey { return keyFromSeed(fleet.Sum([]byte(name))) }
+
+func publicKeyOf(name string) string {
+	public := keyOf(name).Public()
+	return base64.StdEncoding.EncodeToString(public[:])
+}
+
+func idOf(host string) fleet.NodeID { return fleet.NodeIDOf(keyOf(host).Public()) }
+
+// A leader leads a fleet with the administrator ada, the voter ctl1, and the hosts web1 and web2,
+// which have the label team=web.
+type leader struct {
+	*Control
+	t         *testing.T
+	lastNonce byte
+}
+
+func newLeader(t *testing.T) *leader {
+	t.Helper()
+	root := keyOf("root")
+	fsm := raftfsm.New(fleet.IDOf(root.Public()))
+	logger := slog.New(slog.DiscardHandler)
+
+	l := &leader{t: t, Control: New(Config{
+		Self:   idOf("ctl1"),
+		Quorum: openQuorum(t, fsm, logger),
+		FSM:    fsm,
+		Logger: logger,
+		Now:    time.Now,
+		Wall:   time.Now,
+		Clock:  func() error { return nil },
+		Level:  func() uint32 { return entry.MaxLevel },
+	})}
+	l.commitOwn(&entry.Genesis{Payload: genesis(t, root)})
+	l.commitOwn(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.MaxLevel})
+
+	l.edit(func(txn *state.Txn) {
+		for _, name := range []string{"web1", "web2"} {
+			txn.PutNode(&fleet.Node{ID: idOf(name), Name: name, Key: keyOf(name).Public()})
+		}
+	})
+	l.mustSend(addLabel("ada", "web1", "team", "web"))
+	l.mustSend(addLabel("ada", "web2", "team", "web"))
+	return l
+}
+
+// openQuorum starts Raft in memory, and waits until it leads. It reaches no other host.
+func openQuorum(t *testing.T, fsm *raftfsm.FSM, logger *slog.Logger) *quorum.Quorum {
+	t.Helper()
+	listener, err := memnet.New(1).Host("10.0.0.1").Listen("tcp", 7790)
+	testcheck.NoError(t, err)
+
+	q, err := quorum.Open(quorum.Config{
+		Self:      idOf("ctl1"),
+		FSM:       fsm,
+		Listener:  listener,
+		Dial:      func(context.Context, fleet.NodeID) (net.Conn, error) { return nil, net.ErrClosed },
+		Memory:    true,
+		Bootstrap: true,
+		Fatal:     func(err error) { t.Errorf("the store failed: %v", err) },
+		Logger:    logger,
+	})
+	testcheck.NoError(t, err)
+	t.Cleanup(func() { testcheck.NoError(t, q.Close(context.Background())) })
+
+	for !q.Ready() {
+		time.Sleep(time.Second)
+	}
+	return q
+}
+
+func genesis(t *testing.T, root identity.PrivateKey) []byte {
+	t.Helper()
+	now := time.Now()
+	admin := keyOf("ada").Public()
+
+	trust, err := identity.SignTrust(root, identity.Trust{
+		Fleet: fleet.IDOf(root.Public()), Version: 1, K: 1,
+		Voters:        []identity.TrustVoter{{Node: idOf("ctl1"), Key: keyOf("ctl1 quorum").Public()}},
+		Issuers:       []identity.TrustIssuer{{Node: idOf("ctl1"), Key: keyOf("ctl1 issuer").Public()}},
+		FirstOperator: &identity.TrustOperator{Name: "ada", Key: admin},
+	})
+	testcheck.NoError(t, err)
+	certificate, err := identity.NewRootCertificate(root, "test", now)
+	testcheck.NoError(t, err)
+
+	return identity.SignGenesis(root, identity.GenesisPayload{
+		Trust: trust, RootCertificate: certificate, FleetName: "test",
+		Operator: fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{admin}, May: []string{"*"}, Created: now.UnixNano()},
+		Node: fleet.Node{
+			ID: idOf("ctl1"), Name: "ctl1", Key: keyOf("ctl1").Public(),
+			Address: "10.0.0.1:7790", AddressEpoch: uint32(now.Unix()), Enrolled: now.UnixNano(),
+		},
+		GossipKey: bytes.Repeat([]byte{9}, entry.GossipKeySize),
+	})
+}
+
+// commitOwn commits an entry that needs no operator.
+func (l *leader) commitOwn(body entry.Body) {
+	l.t.Helper()
+	answer, err := l.Propose(l.t.Context(), body)
+	testcheck.NoError(l.t, err)
+	testcheck.NoError(l.t, answer.Err)
+}
+
+// edit changes the state without a log entry.
+func (l *leader) edit(change func(*state.Txn)) {
+	txn := l.cfg.FSM.Store().Write()
+	change(txn)
+	txn.Commit()
+}
+
+// addOperator creates an operator who has one role with these rules.
+func (l *leader) addOperator(name string, rules ...fleet.AccessRule) {
+	l.t.Helper()
+	l.mustSend(put("ada", fleet.RoleType, name, string(encode(fleet.AccessRole{Rules: rules}))))
+	l.mustSend(call("ada", ops.PutOperator.Name, entry.PutOperatorV1{Name: name, PublicKey: publicKeyOf(name), Roles: []string{name}}))
+}
+
+// makeEligible lets a host replicate the log without a vote.
+func (l *leader) makeEligible(host string) {
+	l.t.Helper()
+	testcheck.NoError(l.t, l.cfg.Quorum.AddNonvoter(l.t.Context(), idOf(host)))
+}
+
+// A request is what an operator signs.
+type request struct {
+	by        string
+	operation string
+	body      []byte
+
+	// These are set for definitions.
+	typ      string
+	contents [][]byte
+}
+
+func encode(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return b
+}
+
+func call(by, operation string, body any) request {
+	return request{by: by, operation: operation, body: encode(body)}
+}
+
+func addLabel(by, host, key, value string) request {
+	return call(by, ops.AddTagsToResource.Name, entry.AddTagsToResourceV1{
+		ResourceType: "ManagedInstance", ResourceId: string(idOf(host)), Tags: []entry.Tag{{Key: key, Value: value}},
+	})
+}
+
+// define returns the request for one item. content is empty if the item adds no version.
+func define(by, typ string, item entry.DefineItemV1, content string) request {
+	var contents [][]byte
+	if content != "" {
+		contents = [][]byte{[]byte(content)}
+		item.SHA256 = fleet.Sum(contents[0]).String()
+	}
+
+	r := call(by, definition.Of(typ).Operation(), entry.DefineV1{Items: []entry.DefineItemV1{item}})
+	r.typ, r.contents = typ, contents
+	return r
+}
+
+// put returns the request for the first version of a definition.
+func put(by, typ, name, content string) request {
+	return define(by, typ, entry.DefineItemV1{Name: name}, content)
+}
+
+// remove returns the request to remove a definition that has one version.
+func remove(by, typ, name string) request {
+	return define(by, typ, entry.DefineItemV1{Name: name, Expect: 1, Remove: true}, "")
+}
+
+// A signed request can be sent in several ways.
+type signed struct {
+	request
+	proof []byte
+}
+
+func (l *leader) newNonce() [16]byte {
+	l.lastNonce++
+	return [16]byte{l.lastNonce}
+}
+
+func (l *leader) sign(r request) signed { return l.signWithNonce(r, l.newNonce()) }
+
+func (l *leader) signWithNonce(r request, nonce [16]byte) signed {
+	key := keyOf(r.by)
+	return signed{r, identity.SignProof(key, identity.Proof{
+		Fleet:     l.cfg.FSM.Store().Fleet().ID,
+		Operator:  fleet.OperatorName(r.by),
+		Key:       key.Public().ID(),
+		Operation: r.operation,
+		Body:      fleet.Sum(r.body),
+		Nonce:     nonce,
+		NotAfter:  time.Now().Add(proofLife).UnixNano(),
+	})}
+}
+
+// wireBody returns the body of the API call.
+func (s signed) wireBody() []byte {
+	if s.typ == "" {
+		return s.body
+	}
+	return encode(fleet.SignedDefine{Request: s.body, Contents: s.contents})
+}
+
+func (s signed) asPart() fleet.ChangePart {
+	if s.typ == "" {
+		return fleet.ChangePart{Operation: s.operation, Request: s.body, Proof: s.proof}
+	}
+	return fleet.ChangePart{Type: s.typ, Request: s.body, Proof: s.proof, Contents: s.contents}
+}
+
+// send sends a request on its own.
+func (l *leader) send(s signed) error {
+	_, err := l.Mutate(l.t.Context(), s.operation, s.wireBody(), s.proof)
+	return err
+}
+
+func (l *leader) mustSend(r request) {
+	l.t.Helper()
+	testcheck.NoError(l.t, l.send(l.sign(r)))
+}
+
+// sendChange sends requests as the parts of an atomic change.
+func (l *leader) sendChange(parts ...signed) error {
+	var change fleet.ApplyChangeRequest
+	for _, s := range parts {
+		change.Parts = append(change.Parts, s.asPart())
+	}
+	return l.send(l.sign(call(parts[0].by, ops.ApplyChange.Name, change)))
+}
