@@ -10,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -127,7 +128,7 @@ func TestLabelDenialDoesNotRevealGrants(t *testing.T) {
 	for path, want := range map[string]string{"/web/app": "may read /web/app", "/db/billing": "may read parameters outside your roles"} {
 		c, proof := withRule(fleet.AccessRule{Operations: []string{"AddTagsToResource"}, Paths: []string{"/web"}},
 			func(txn *state.Txn) { putDefinition(txn, fleet.GrantType, path, grant) })
-		testcheck.Error(t, c.authorizeLabels(proof, []entry.Tag{{Key: "tier", Value: "1"}}, false), fleet.Denied, want)
+		testcheck.Error(t, c.authorizeLabels(proof, map[string]string{"tier": "1"}, policy.Grants.CheckLabels), fleet.Denied, want)
 	}
 }
 
@@ -139,7 +140,7 @@ func TestRootOnReadersMayLabel(t *testing.T) {
 	join := func(rule fleet.AccessRule, reader map[string]string) error {
 		grant := (&fleet.ReadGrant{Readers: []fleet.Reader{{Labels: reader}}}).Encode()
 		c, proof := withRule(rule, func(txn *state.Txn) { putDefinition(txn, fleet.GrantType, "/db", grant) })
-		return c.authorizeLabels(proof, []entry.Tag{{Key: "role", Value: "web"}, {Key: "tier", Value: "1"}}, true)
+		return c.authorizeLabels(proof, map[string]string{"role": "web", "tier": "1"}, policy.Grants.CheckNewHosts)
 	}
 	testcheck.NoError(t, join(root, web))
 	testcheck.NoError(t, join(root, nil))

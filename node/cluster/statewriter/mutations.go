@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -82,14 +83,11 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 	}
 
 	// Labels can give a host access to secrets, so check all that the new host will have.
-	tags := req.Tags
-	if old := c.cfg.FSM.Store().Node(fleet.NodeID(req.Replaces)); old != nil { // the new host inherits the old host's labels
-		for key, value := range old.Labels {
-			tags = append(tags, entry.Tag{Key: key, Value: value})
-		}
+	labels := entry.Labels(req.Tags)
+	if old := c.cfg.FSM.Store().Node(fleet.NodeID(req.Replaces)); old != nil {
+		labels = old.Labels // a replacement inherits them, and cannot have others
 	}
-	const joins = true // the labels go to new hosts
-	if err := c.authorizeLabels(proof, tags, joins); err != nil {
+	if err := c.authorizeLabels(proof, labels, policy.Grants.CheckNewHosts); err != nil {
 		return nil, err
 	}
 
@@ -122,8 +120,7 @@ func (c *Control) addTags(ctx context.Context, body, proof []byte) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	const joins = false // the labels go to an enrolled host
-	if err := c.authorizeLabels(proof, req.Tags, joins); err != nil {
+	if err := c.authorizeLabels(proof, entry.Labels(req.Tags), policy.Grants.CheckLabels); err != nil {
 		return nil, err
 	}
 	if _, err := c.propose(ctx, &entry.AddTags{Authority: c.newAuthority(body, proof)}); err != nil {

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
@@ -57,79 +58,20 @@ func (c *Control) checkEncryptionKey(name string, attributes map[string]string) 
 	return nil
 }
 
-// authorizeLabels rejects labels that a grant selects unless the operator may read the grant's
-// secrets, since they could otherwise label a host they control. joins is set if the labels are for
-// hosts that have yet to join the fleet. Those also gain access through grants to all hosts.
-func (c *Control) authorizeLabels(proof []byte, tags []entry.Tag, joins bool) error {
+// A labelCheck is one of the methods of policy.Grants.
+type labelCheck func(policy.Grants, *fleet.Operator, map[string]string) error
+
+// authorizeLabels rejects labels that would give hosts secrets that the signer may not read.
+func (c *Control) authorizeLabels(proof []byte, labels map[string]string, check labelCheck) error {
 	operator, err := c.signer(proof)
 	if err != nil {
 		return err
 	}
-
-	store := c.cfg.FSM.Store()
-	may := policy.Of(operator)
-	for _, d := range store.DefinitionsOfType(fleet.GrantType) {
-		if d.Newest().Removed || may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: d.Name}) {
-			continue
-		}
-		grant, err := definition.ParseGrant(store.DefinedContent(d.Newest().Content))
-		if err != nil {
-			return err
-		}
-
-		for _, reader := range grant.Readers {
-			hosts := selectedBy(reader, tags, joins)
-			if hosts == "" {
-				continue
-			}
-			if operator.Limited() && hasRoot(may, reader, tags) {
-				continue // they can read the secrets on those hosts anyway
-			}
-			return errLabelDenied(operator, hosts, d.Name)
-		}
+	grants, err := engine.Grants(c.cfg.FSM.Store().Snapshot().View)
+	if err != nil {
+		return err
 	}
-	return nil
-}
-
-// selectedBy describes the hosts that the tags could add to a grant's reader, or returns "". One
-// matching label is enough, because a host may already have the others.
-func selectedBy(reader fleet.Reader, tags []entry.Tag, joins bool) (hosts string) {
-	if joins && len(reader.Labels) == 0 {
-		return "every host that joins"
-	}
-	for _, tag := range tags {
-		if value, ok := reader.Labels[tag.Key]; ok && value == tag.Value {
-			hosts = fmt.Sprintf("hosts with the label %s=%s", tag.Key, tag.Value)
-		}
-	}
-	return hosts
-}
-
-// errLabelDenied returns the error for a label that would let hosts read the secrets below path.
-func errLabelDenied(operator *fleet.Operator, hosts, path string) error {
-	// Do not reveal the names of parameters that the operator cannot list.
-	if !policy.Of(operator).Allows(policy.Request{Operation: policy.ReadParameters, Name: path}) {
-		path = "parameters outside your roles"
-	}
-
-	hint := "ask an operator who has the permission GetSecrets"
-	if operator.Limited() {
-		hint = "this requires a role with GetSecrets for those parameters, or one that allows any command as root on those hosts"
-	}
-	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException", "%s may read %s, but operator %s may not",
-		hosts, path, operator.Name).
-		WithHint("%s", hint)
-}
-
-// hasRoot reports whether the permissions allow running any command as root on the hosts that
-// reader r selects. Root can read the granted secrets there anyway. If r has no labels, the
-// hosts are selected by tags.
-func hasRoot(may *policy.Permissions, r fleet.Reader, tags []entry.Tag) bool {
-	host := &policy.Host{Labels: r.Labels}
-	if len(r.Labels) == 0 {
-		host.Labels = entry.Labels(tags)
-	}
-	return may.Allows(policy.Request{Operation: policy.SendCommand, Host: host, Account: "root"})
+	return check(grants, operator, labels)
 }
 
 // authorizeGrant rejects a grant unless its signer and its owner may read the secrets below its

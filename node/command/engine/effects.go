@@ -177,6 +177,10 @@ func (r *run) addLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel)
 		return fleet.Errorf(fleet.TooLarge, "a host can have %d labels, and a run %d temporary ones", entry.MaxLabels, maxHeld)
 	}
 
+	if err := r.checkGrantedLabels(req.Tags); err != nil {
+		return err
+	}
+
 	add := entry.AddTagsToResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), Tags: req.Tags}
 	if err := r.setEffect(entry.KindAddTags, add); err != nil {
 		return err

@@ -144,3 +144,44 @@ func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 	}
 	scenarios(t, all)
 }
+
+// The grant /db lets hosts with job=backup read secrets. A runbook may set that label only if its
+// owner could set it directly, or a role holder could fetch another team's secrets to their own host.
+func TestLabelStepsRespectGrants(t *testing.T) {
+	labels := fleet.AccessRule{Operations: []string{policy.AddTags, policy.DefineRunbook, policy.SignalExecution}}
+	secrets := fleet.AccessRule{Operations: []string{"GetSecrets"}, Paths: []string{"/db"}}
+
+	run := func(w *world, level uint32, step string, rules ...fleet.AccessRule) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+		w.role("labeler", fleet.AccessRole{Rules: rules})
+		w.operator("bob", "labeler")
+		w.define("ada", fleet.GrantType, "/db", `{"Readers":[{"Labels":{"job":"backup"}}]}`)
+		w.runbook("bob", step)
+	}
+
+	all := map[string]func(*world){}
+	for name, step := range map[string]string{
+		"permanent": labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: backup}]"),
+		"temporary": labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: backup}], Temporary: true"),
+		"createTags": "{name: label, action: 'aws:createTags', inputs: {ResourceType: ManagedInstance, ResourceIds: [a], " +
+			"Tags: [{Key: job, Value: backup}]}}",
+	} {
+		all[name+", without the secrets"] = func(w *world) {
+			run(w, entry.TrustLevel, step, labels)
+			w.want("Failed: label[] Failed", "hosts with the label job=backup may read parameters outside your roles, but operator bob may not")
+		}
+		all[name+", with the secrets"] = func(w *world) {
+			run(w, entry.TrustLevel, step, labels, secrets)
+			w.want("Success: label[] Success")
+		}
+		all[name+", beside voters of 0.5.0"] = func(w *world) {
+			run(w, entry.TrustLevel-1, step, labels)
+			w.want("Success: label[] Success")
+		}
+	}
+	all["another value"] = func(w *world) {
+		run(w, entry.TrustLevel, labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: other}]"), labels)
+		w.want("Success: label[] Success")
+	}
+	scenarios(t, all)
+}
