@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -16,6 +17,39 @@ import (
 type Server struct {
 	ID    fleet.NodeID
 	Voter bool // false for a non-voter, which only replicates the log
+
+	// Key is the quorum key with which the host was added, or zero if none was recorded.
+	Key fleet.PublicKey
+}
+
+// A server's address in Raft is its ID, followed by a space and its key if it has one. The key is so
+// committed in the same entry as the membership, and is known as soon as Raft has started. Releases
+// below entry.TrustLevel dial the address as it is, and must not see a key.
+func (s Server) address() raft.ServerAddress {
+	if s.Key.IsZero() {
+		return raft.ServerAddress(s.ID)
+	}
+	return raft.ServerAddress(string(s.ID) + " " + s.Key.Text())
+}
+
+func parseServer(s raft.Server) (Server, error) {
+	server := Server{ID: fleet.NodeID(s.ID), Voter: s.Suffrage == raft.Voter}
+	_, text, hasKey := strings.Cut(string(s.Address), " ")
+	if !hasKey {
+		return server, nil
+	}
+
+	var err error
+	server.Key, err = fleet.ParsePublicKey(text)
+	return server, err
+}
+
+// dialByID makes Raft's transport dial a server's ID instead of its address.
+type dialByID struct{}
+
+// ServerAddr implements raft.ServerAddressProvider.
+func (dialByID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
+	return raft.ServerAddress(id), nil
 }
 
 // Servers returns this host's latest Raft configuration, sorted by ID. It may not be committed yet.
@@ -27,24 +61,26 @@ func (q *Quorum) Servers() ([]Server, error) {
 
 	var servers []Server
 	for _, s := range f.Configuration().Servers {
-		servers = append(servers, Server{ID: fleet.NodeID(s.ID), Voter: s.Suffrage == raft.Voter})
+		server, err := parseServer(s)
+		if err != nil {
+			return nil, fmt.Errorf("raft configuration: the key of %s: %w", s.ID, err)
+		}
+		servers = append(servers, server)
 	}
 	slices.SortFunc(servers, func(a, b Server) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	return servers, nil
 }
 
-// AddNonvoter adds a host as a non-voter. It is a no-op if the host is already a voter or
-// non-voter. It returns the same errors as Propose.
-func (q *Quorum) AddNonvoter(ctx context.Context, id fleet.NodeID) error {
-	const voter = false
-	return q.addOrPromote(ctx, id, voter)
+// AddNonvoter adds a host as a non-voter. If the host is already a voter or non-voter, it only
+// records the key. A zero key is not recorded. It returns the same errors as Propose.
+func (q *Quorum) AddNonvoter(ctx context.Context, id fleet.NodeID, key fleet.PublicKey) error {
+	return q.addOrPromote(ctx, Server{ID: id, Key: key})
 }
 
 // AddVoter makes a host a voter, unless it already is one. Call CaughtUp first, because adding
 // a lagging voter can cause a loss of quorum. It returns the same errors as Propose.
 func (q *Quorum) AddVoter(ctx context.Context, id fleet.NodeID) error {
-	const voter = true
-	return q.addOrPromote(ctx, id, voter)
+	return q.addOrPromote(ctx, Server{ID: id, Voter: true})
 }
 
 // RemoveServer removes a host from the Raft configuration, if present, without notifying it.
@@ -95,29 +131,32 @@ const (
 	outsidePoll  = 10 * time.Millisecond
 )
 
-// addOrPromote adds a host to the Raft configuration, or promotes it. It never demotes a voter.
-func (q *Quorum) addOrPromote(ctx context.Context, id fleet.NodeID, voter bool) error {
+// addOrPromote adds a host to the Raft configuration, or promotes it. It never demotes a voter or
+// forgets a key.
+func (q *Quorum) addOrPromote(ctx context.Context, want Server) error {
 	servers, err := q.Servers()
 	if err != nil {
 		return err
 	}
-	for _, s := range servers {
-		if s.ID == id && (s.Voter || !voter) {
+	if i := slices.IndexFunc(servers, func(s Server) bool { return s.ID == want.ID }); i >= 0 {
+		current := servers[i]
+		want.Voter = want.Voter || current.Voter
+		want.Key = cmp.Or(want.Key, current.Key)
+		if want == current {
 			return nil
 		}
 	}
 
-	server, address := raft.ServerID(id), raft.ServerAddress(id)
 	err = q.waitContext(ctx, func() raft.Future {
-		if voter {
-			return q.raft.AddVoter(server, address, 0, enqueueTimeout)
+		if want.Voter {
+			return q.raft.AddVoter(raft.ServerID(want.ID), want.address(), 0, enqueueTimeout)
 		}
-		return q.raft.AddNonvoter(server, address, 0, enqueueTimeout)
+		return q.raft.AddNonvoter(raft.ServerID(want.ID), want.address(), 0, enqueueTimeout)
 	})
 	if err != nil {
 		return err
 	}
-	q.log.Info("quorum changed", "node", id, "voter", voter)
+	q.log.Info("quorum changed", "node", want.ID, "voter", want.Voter)
 	return nil
 }
 

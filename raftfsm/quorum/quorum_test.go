@@ -301,7 +301,7 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		for range 2 {
 			m := c.add()
 			m.start()
-			testcheck.NoError(t, slow.q.AddNonvoter(t.Context(), m.id))
+			testcheck.NoError(t, slow.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}))
 		}
 		if _, err := slow.q.ReadIndex(t.Context()); err != nil {
 			t.Fatalf("ReadIndex on a fully connected leader: %v", err)
@@ -475,7 +475,7 @@ func TestMembers(t *testing.T) {
 		for range 2 {
 			m := c.add()
 			m.start()
-			if err := l.q.AddNonvoter(t.Context(), m.id); err != nil {
+			if err := l.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}); err != nil {
 				t.Fatalf("AddNonvoter: %v", err)
 			}
 			if err := l.q.CaughtUp(t.Context(), m.id); err != nil {
@@ -491,7 +491,7 @@ func TestMembers(t *testing.T) {
 					t.Fatalf("AddVoter: %v", err)
 				}
 			}
-			if err := l.q.AddNonvoter(t.Context(), m.id); err != nil {
+			if err := l.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}); err != nil {
 				t.Fatalf("AddNonvoter of a voter: %v", err)
 			}
 		}
@@ -565,7 +565,7 @@ func TestSnapshots(t *testing.T) {
 		}
 		m := c.add()
 		m.start()
-		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id))
+		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}))
 		testcheck.NoError(t, l.q.CaughtUp(t.Context(), m.id))
 		want := c.converge()
 		l.crash()

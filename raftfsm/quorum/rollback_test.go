@@ -216,7 +216,7 @@ func TestRollback(t *testing.T) {
 			m := c.add()
 			c.trusts(m)
 			m.start()
-			testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id))
+			testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}))
 		}
 		c.propose("k", "1")
 		c.converge()
@@ -241,7 +241,7 @@ func TestRollback(t *testing.T) {
 		testcheck.NoError(t, l.q.raft.RemoveServer(raft.ServerID(v.id), 0, 0).Error())
 		v.restore(raft.NewInmemStore())
 		v.start()
-		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), v.id))
+		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), v.id, fleet.PublicKey{}))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		testcheck.NoError(t, l.q.CaughtUp(ctx, v.id))
@@ -369,7 +369,7 @@ func TestAdmissionCountsOnlyVoters(t *testing.T) {
 			added := c.add()
 			c.trusts(added)
 			added.start()
-			testcheck.NoError(t, c.leader().q.AddNonvoter(t.Context(), added.id))
+			testcheck.NoError(t, c.leader().q.AddNonvoter(t.Context(), added.id, fleet.PublicKey{}))
 			c.propose("k", 2)
 			c.converge()
 

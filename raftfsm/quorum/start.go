@@ -64,6 +64,7 @@ func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	rc.Logger = logger
 	q.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  q.stream,
+		ServerAddressProvider:   dialByID{},
 		MaxPool:                 keptConns,
 		MaxRPCsInFlight:         1, // no pipelining; see the package comment
 		Timeout:                 cfg.Timing.RPC,

@@ -7,6 +7,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
@@ -63,15 +64,32 @@ func (m *Member) AdmitRaft(peer identity.Peer, trust *identity.Trust) bool {
 	if trust.IsVoter(peer.Node, peer.Key) {
 		return true
 	}
-	return m.inConfiguration(peer.Node) && trust.Certifies(peer)
-}
 
-// inConfiguration reports whether a host is in the Raft configuration and has not been removed
-// from the fleet.
-func (m *Member) inConfiguration(id fleet.NodeID) bool {
-	if m.RefuseRemoved(id) != nil {
+	server, found := m.configuredServer(peer.Node)
+	if !found || !trust.Certifies(peer) {
 		return false
 	}
+
+	// A certificate does not expire, so it could be from an earlier membership of the same host.
+	if !server.Key.IsZero() {
+		return server.Key == peer.Key
+	}
+
+	// The host was added before keys were recorded. The leader makes up for that if the host is
+	// eligible. If it votes, it is on its way out, but the quorum may need it until then.
+	return server.Voter || m.Store().Features() < entry.TrustLevel
+}
+
+// configuredServer returns a host's entry in the Raft configuration, unless the host has been removed
+// from the fleet.
+func (m *Member) configuredServer(id fleet.NodeID) (_ quorum.Server, found bool) {
+	if m.RefuseRemoved(id) != nil {
+		return quorum.Server{}, false
+	}
 	servers, err := m.Raft.Servers()
-	return err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id })
+	i := slices.IndexFunc(servers, func(s quorum.Server) bool { return s.ID == id })
+	if err != nil || i < 0 {
+		return quorum.Server{}, false
+	}
+	return servers[i], true
 }

@@ -95,7 +95,7 @@ const raftJoinGrace = 2 * time.Minute
 // now. If so, being absent from the leader's configuration means that it was removed. The
 // addition is assumed complete after raftJoinGrace or an agent restart.
 func (m *Member) AddedToRaft() bool {
-	if m.inConfiguration(m.cfg.Self.ID()) {
+	if _, found := m.configuredServer(m.cfg.Self.ID()); found {
 		m.settled.Store(true)
 	}
 	return !m.fresh || m.settled.Load() || m.cfg.Now().Sub(m.createdAt) >= raftJoinGrace

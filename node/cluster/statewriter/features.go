@@ -227,11 +227,15 @@ func (c *Control) fetchFeatureLevels(ctx context.Context) (map[fleet.NodeID]uint
 	return levels, nil
 }
 
-// RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible.
+// RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible. It also
+// brings older records up to that level.
 func (c *Control) RaiseFeatures(ctx context.Context) {
 	for {
 		if err := c.tryRaise(ctx); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Debug("feature level not raised", "err", err)
+		}
+		if err := c.recordMissingKeys(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Logger.Debug("the key of an eligible host is not recorded yet", "err", err)
 		}
 		if !sleep.For(ctx, raiseEvery) {
 			return

@@ -153,7 +153,7 @@ func (l *leader) addOperator(name string, rules ...fleet.AccessRule) {
 // makeEligible lets a host replicate the log without a vote.
 func (l *leader) makeEligible(host string) {
 	l.t.Helper()
-	testcheck.NoError(l.t, l.cfg.Quorum.AddNonvoter(l.t.Context(), idOf(host)))
+	testcheck.NoError(l.t, l.cfg.Quorum.AddNonvoter(l.t.Context(), idOf(host), keyOf(host+" quorum").Public()))
 }
 
 // A request is what an operator signs.

@@ -236,7 +236,11 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	if err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not accept its quorum certificate: %w", n.Name, n.Address, err)
 	}
-	if err := c.cfg.Quorum.AddNonvoter(ctx, n.ID); err != nil {
+	key, err := c.keyToRecord(cand)
+	if err != nil {
+		return err
+	}
+	if err := c.cfg.Quorum.AddNonvoter(ctx, n.ID, key); err != nil {
 		return fmt.Errorf("replicate the log to %s: %w", n.Name, err)
 	}
 	c.cfg.Logger.Info("installed quorum certificates on a host", "peer", n.ID)
