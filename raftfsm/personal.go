@@ -65,7 +65,7 @@ func (s *step) ensureAccount(person *fleet.Operator) (*fleet.PersonalAccount, er
 		return account, nil
 	}
 
-	free := slices.DeleteFunc(accountname.Candidates(person), s.isAccountNameTaken)
+	free := slices.DeleteFunc(accountNames(s.View, person), s.isAccountNameTaken)
 	if len(free) == 0 {
 		return nil, fleet.Errorf(fleet.Conflict, "all account names for %s are taken", person.Name)
 	}
@@ -79,21 +79,8 @@ func (s *step) ensureAccount(person *fleet.Operator) (*fleet.PersonalAccount, er
 
 	account := &fleet.PersonalAccount{Owner: owner, Name: free[0], UID: accountname.UID(owner, attempt)}
 	s.PutPersonalAccount(account)
+	s.keepAccountLogin(account, person)
 	return account, nil
-}
-
-// isAccountNameTaken reports whether a name belongs to another person, or to an account that the
-// holders of a role share.
-func (s *step) isAccountNameTaken(name string) bool {
-	for _, role := range s.Roles() {
-		for _, rule := range role.At(state.Present) {
-			// A rule names an account either in Accounts, or as the operation "StartSession:NAME".
-			if slices.Contains(rule.Accounts, name) || slices.Contains(rule.Operations, policy.StartSession+":"+name) {
-				return true
-			}
-		}
-	}
-	return s.HasAccountName(name)
 }
 
 // requirePersonalAccountLevel rejects a role that older voters cannot read.
@@ -108,7 +95,7 @@ func (s *step) requirePersonalAccountLevel(role []byte) error {
 }
 
 // loadPersonalAccount checks only the form of an account, because it outlives the signed request
-// that allocated it.
+// that allocated it. checkAccountNames verifies its name.
 func (r *restorer) loadPersonalAccount(row *fleet.PersonalAccount) error {
 	s := r.step
 	if s.Features() < entry.PersonalAccountLevel {

@@ -3,6 +3,7 @@ package state
 import (
 	"fleet/node/fleet"
 	"fleet/node/spec/accountname"
+	"fleet/raftfsm/entry"
 )
 
 // PersonalAccount returns the account of an owner, or nil before their first session with it.
@@ -27,6 +28,28 @@ func (v View) HasAccountUID(uid uint32) bool {
 
 // PutPersonalAccount adds an account.
 func (t *Txn) PutPersonalAccount(a *fleet.PersonalAccount) { t.put("personalaccounts", a) }
+
+// AccountLogin is the signed login after which a personal account was named. Its other fields are
+// those of that Lease.
+type AccountLogin struct {
+	Owner       string             `msgpack:"o"` // as in fleet.PersonalAccount
+	Stamp       int64              `msgpack:"s"`
+	Request     []byte             `msgpack:"q"`
+	Proof       []byte             `msgpack:"p"`
+	Attestation *entry.Attestation `msgpack:"a,omitempty"`
+}
+
+// AccountLogin returns the login of an account. It is nil for an operator's account, and for one that was
+// allocated below entry.TrustLevel.
+func (v View) AccountLogin(owner string) *AccountLogin {
+	return first[AccountLogin](v, "accountlogins", "id", owner)
+}
+
+// AccountLogins returns the logins of all accounts, by owner.
+func (v View) AccountLogins() []*AccountLogin { return all[AccountLogin](v, "accountlogins", "id") }
+
+// PutAccountLogin adds the login of an account.
+func (t *Txn) PutAccountLogin(l *AccountLogin) { t.put("accountlogins", l) }
 
 // AccountHolder returns the operator or login whose personal account a principal uses at stamp.
 //

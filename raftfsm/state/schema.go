@@ -159,6 +159,7 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 		id(func(a *fleet.PersonalAccount) string { return a.Owner }),
 		indexBy("name", func(a *fleet.PersonalAccount) string { return a.Name }),
 		indexBy("uid", func(a *fleet.PersonalAccount) string { return sortableKey(int64(a.UID)) })),
+	"accountlogins": table("accountlogins", id(func(l *AccountLogin) string { return l.Owner })),
 
 	"nonces": table("nonces",
 		id(func(n *Nonce) string { return nonceKey(n.Key, n.Nonce) }),

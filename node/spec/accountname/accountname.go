@@ -4,7 +4,7 @@
 // an older backup has forgotten its latest accounts, and a counter would give their UIDs, and so
 // their files, to the next people who log in.
 //
-// Voters call this package while they apply the log, so its results are part of feature level 7.
+// Voters call this package while they apply the log, so its results are part of a feature level.
 package accountname
 
 import (
@@ -52,20 +52,49 @@ func OwnerOf(person *fleet.Operator) string {
 
 // Candidates returns the names that a person's account can have, best first. For dev@corp, they
 // are dev, dev-corp and a name like dev-0123abcd.
+//
+// A host can trust a name for which it has no account, as in sudoers. A provider can have guests from
+// any domain, so dev@other.example@corp does not get dev, but dev-other.example.
 func Candidates(person *fleet.Operator) []string {
+	user, rest := splitName(person)
+	if hasDomain := len(rest) > 1; !hasDomain {
+		return CandidatesAtLevel7(person)
+	}
+
+	// Without a dot, a guest could spell a name such as svc-backup.
+	if domain := rest[0]; strings.Contains(domain, ".") && isAllowed(user+"-"+domain) {
+		return []string{user + "-" + domain, Unique(person)}
+	}
+	return []string{Unique(person)}
+}
+
+// CandidatesAtLevel7 is like Candidates, but ignores the domain, as feature level 7 does.
+func CandidatesAtLevel7(person *fleet.Operator) []string {
+	user, rest := splitName(person)
+
+	names := []string{user}
+	if len(rest) > 0 {
+		provider := rest[len(rest)-1]
+		names = append(names, user+"-"+provider)
+	}
+	names = append(names, Unique(person))
+	return slices.DeleteFunc(names, func(name string) bool { return !isAllowed(name) })
+}
+
+// Unique returns a name like dev-0123abcd. Nobody can choose its end, so no host trusts it by accident.
+func Unique(person *fleet.Operator) string {
+	user, _ := splitName(person)
+	return fmt.Sprintf("%.23s-%.8s", user, OwnerOf(person))
+}
+
+// splitName splits a person's name at each "@", and turns the first part into the name of an account.
+func splitName(person *fleet.Operator) (user string, rest []string) {
 	parts := strings.Split(strings.ToLower(string(person.Name)), "@")
-	user := parts[0]
+	user = parts[0]
 	if !namePattern.MatchString(user) {
 		user = fmt.Sprintf("u%.22s", user) // it starts with a digit, or is too long
 	}
-
-	names := []string{user}
-	if len(parts) > 1 {
-		provider := parts[len(parts)-1]
-		names = append(names, user+"-"+provider)
-	}
-	names = append(names, fmt.Sprintf("%.23s-%.8s", user, OwnerOf(person)))
-	return slices.DeleteFunc(names, func(name string) bool { return !isAllowed(name) })
+	return user, parts[1:]
 }
 
 func isAllowed(name string) bool {

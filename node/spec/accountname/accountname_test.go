@@ -1,6 +1,7 @@
 package accountname
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,7 +11,7 @@ import (
 func TestCandidates(t *testing.T) {
 	for name, want := range map[string]string{
 		"dev@corp":                 "dev",
-		"Ann.Lee@example.com@corp": "ann.lee",
+		"Ann.Lee@example.com@corp": "ann.lee-example.com",
 		"admin@corp":               "admin-corp",
 		"1000@corp":                "u1000",
 		strings.Repeat("a", 60):    "u" + strings.Repeat("a", 22),
@@ -30,5 +31,15 @@ func TestUIDFollowsThePersonAndNotTheName(t *testing.T) {
 	}
 	if uid("dev@corp", "1") == uid("dev@corp", "2") {
 		t.Error("a reused name got its earlier holder's UID")
+	}
+}
+
+// A guest chooses both their name and its domain, so they must not be able to spell a common name.
+func TestDomainsThatCannotBePartOfAName(t *testing.T) {
+	for _, name := range []fleet.OperatorName{"svc@backup@corp", "ann@a-very-long-department.example.com@corp"} {
+		person := &fleet.Operator{Name: name}
+		if got, want := Candidates(person), []string{Unique(person)}; !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
 	}
 }
