@@ -39,6 +39,10 @@ func goldenWorld(tb testing.TB) *world {
 	basis := unchanged(fleet.WindowType, "nightly", 1)
 	w.must(w.changeOn(basis, w.value("/new", "1"), w.role("new", rule("", policy.SendCommand))))
 	w.must(w.expiring(parampolicy.Pending, w.now))
+	w.must(w.expireUnsigned())
+
+	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel})
+	w.must(w.expiring(parampolicy.Pending, w.now))
 	w.must(w.expire())
 
 	start := w.changeOf(w.value("/new", "2"))

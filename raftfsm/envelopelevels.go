@@ -45,9 +45,7 @@ func rowLevel(row any) uint32 {
 	case *fleet.Command:
 		return commandLevel(row)
 	case *state.DefineRequest:
-		if row.Attestation != nil {
-			return entry.RunbookCallsLevel
-		}
+		return defineRequestLevel(row)
 	}
 	return entry.BaseLevel
 }
@@ -64,6 +62,16 @@ func appointmentLevel(row *state.Appointment) uint32 {
 		return max(row.Kind.Level(), entry.RoleLevel)
 	}
 	return row.Kind.Level()
+}
+
+func defineRequestLevel(row *state.DefineRequest) uint32 {
+	switch {
+	case isSignedExpiry(row):
+		return entry.TrustLevel
+	case row.Attestation != nil:
+		return entry.RunbookCallsLevel
+	}
+	return entry.BaseLevel
 }
 
 func leaseLevel(row *state.Lease) uint32 {

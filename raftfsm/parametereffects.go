@@ -89,10 +89,15 @@ func (s *step) storeParameter(effect *entry.Effect, sent *entry.DerivedEffect) e
 	return nil
 }
 
-// loadParameterEffect verifies a snapshot's Define request that has an attestation.
+// loadParameterEffect verifies a snapshot's Define request that has an attestation. It is either a
+// runbook's new version, or the deletion of an expired parameter.
 func (r *restorer) loadParameterEffect(row *state.DefineRequest) error {
-	if r.step.Features() < entry.RunbookCallsLevel {
-		return errors.New("the feature level does not let runbooks store parameters")
+	kind, level, parseItem := entry.KindDefine, entry.RunbookCallsLevel, parseParameterEffect
+	if isSignedExpiry(row) {
+		kind, level, parseItem = entry.KindExpireParameter, entry.TrustLevel, parseExpiry
+	}
+	if r.step.Features() < level {
+		return errors.New("the feature level does not let voters sign this change of a parameter")
 	}
 
 	known := r.old.DefineRequest(row.Index)
@@ -100,7 +105,7 @@ func (r *restorer) loadParameterEffect(row *state.DefineRequest) error {
 	if !seen && row.Stamp < r.old.LastStamp() {
 		return fmt.Errorf("a run's request is dated %s, but this replica never applied it or has already pruned it", formatTime(row.Stamp))
 	}
-	if err := r.checkAttestation(row.Attestation, entry.KindDefine, row.Request, row.Stamp, seen); err != nil {
+	if err := r.checkAttestation(row.Attestation, kind, row.Request, row.Stamp, seen); err != nil {
 		return err
 	}
 
@@ -108,7 +113,7 @@ func (r *restorer) loadParameterEffect(row *state.DefineRequest) error {
 	if err != nil {
 		return err
 	}
-	item, err := parseParameterEffect(row.Request)
+	item, err := parseItem(row.Request)
 	if err != nil {
 		return err
 	}

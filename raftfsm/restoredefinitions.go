@@ -65,7 +65,7 @@ func (r *restorer) loadDefinePart(row *state.DefineRequest) error {
 		return errors.New("the request is newer than the snapshot's last entry")
 	}
 
-	// A parameter that a runbook stored has the voters' signatures instead of an operator's.
+	// A parameter that a runbook stored, or that has expired, has the voters' signatures instead of an operator's.
 	if row.Attestation != nil {
 		return r.loadParameterEffect(row)
 	}
@@ -169,7 +169,7 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 		return errDuplicateRow
 	}
 
-	// The tombstone of an expired parameter has no request of its own. It follows from a signed policy.
+	// The tombstone of a parameter that expired below entry.TrustLevel has no request of its own.
 	versionsSigned := r.versionsSigned(row) || r.expirySigned(row)
 	if !r.annotationsSigned(row) || !versionsSigned || !r.labelsSigned(row) {
 		return fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)

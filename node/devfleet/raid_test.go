@@ -351,6 +351,10 @@ func ofQuorum() map[string][]attack {
 			func(*raid, endpoint) (*rpc.LoginRequest, error) {
 				return &rpc.LoginRequest{Provider: "invented", Stamp: time.Now().UnixNano()}, nil
 			})}},
+		rpc.MethodExpiry.Name: {{"of an invented parameter", refusedByMember, unary(rpc.MethodExpiry,
+			func(*raid, endpoint) (*rpc.ExpiryRequest, error) {
+				return &rpc.ExpiryRequest{Name: "/invented", Stamp: time.Now().UnixNano()}, nil
+			})}},
 		rpc.MethodSecretKey.Name: {
 			{"another one, which only voters open", harmless, unary(rpc.MethodSecretKey, always(rpc.SecretKeyMessage{}))},
 			{"for one of its own", refusedByMember, unary(rpc.MethodSecretKey, ownSecretKey)},

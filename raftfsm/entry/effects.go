@@ -22,14 +22,17 @@ type Effect struct {
 	Format uint8 `msgpack:"v"`
 	Signers
 
-	Execution string       `msgpack:"e"` // empty for a Login
-	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags, KindCreateLease or KindDefine
+	Execution string       `msgpack:"e"` // empty for a login or an expiry
+	Kind      Kind         `msgpack:"k"` // KindAddTags, KindRemoveTags, KindCreateLease, KindDefine or KindExpireParameter
 	Body      fleet.Digest `msgpack:"b"` // digest of the request
 
 	// Operator and Key identify the parent operator if the effect creates a lease for an execution.
-	// If it stores a parameter, Operator is the author of the version.
+	// If it stores or deletes a parameter, Operator is the author of the version.
 	Operator fleet.OperatorName `msgpack:"o,omitempty"`
 	Key      fleet.KeyID        `msgpack:"p"`
+
+	// Policy is the log index at which the policy of an expired parameter was set.
+	Policy uint64 `msgpack:"x,omitempty"`
 }
 
 // Signers names the voters that sign an effect, and the time.

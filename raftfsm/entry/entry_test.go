@@ -95,7 +95,12 @@ func samples() []Body {
 			Source:  "192.0.2.9:50000",
 			Claimed: "192.0.2.10",
 		}),
-		&ExpireParameter{Stamp: testStamp, Name: "/a"},
+		&ExpireParameter{Stamp: testStamp, Name: "/a", Removal: &DerivedEffect{Request: []byte("{}"), Attestation: Attestation{
+			Statement: Effect{
+				Signers: Signers{TrustVersion: 1, Stamp: testStamp}, Kind: KindExpireParameter, Body: fleet.Sum([]byte("{}")), Operator: "ada", Policy: 7,
+			}.Encode(),
+			Signatures: []identity.KeySignature{{Key: fleet.KeyID{1}, Signature: make([]byte, 64)}},
+		}}},
 	}
 }
 

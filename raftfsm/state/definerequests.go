@@ -23,7 +23,7 @@ type DefineRequest struct {
 	// kept together.
 	More []DefinePart `msgpack:"m,omitempty"`
 
-	// Attestation replaces Proof for a parameter that a runbook stored.
+	// Attestation replaces Proof for a parameter that a runbook stored, or that has expired.
 	Attestation *entry.Attestation `msgpack:"a,omitempty"`
 }
 

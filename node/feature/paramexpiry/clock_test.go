@@ -21,6 +21,8 @@ type jumps map[time.Duration]time.Duration
 
 // A fakeVoter leads until it proposes a deletion.
 type fakeVoter struct {
+	Host // nil: below entry.TrustLevel, a deletion needs no signatures
+
 	store  *state.Store
 	others []fleet.NodeID
 	stop   context.CancelFunc

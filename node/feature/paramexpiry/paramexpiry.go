@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"time"
 
+	"fleet/node/command/cosign"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/definition"
@@ -26,7 +27,9 @@ const conditionPrefix = "parameter-policy/"
 
 // Host is the voter that the part runs on.
 type Host interface {
+	cosign.Pollster
 	Store() *state.Store
+	Read(context.Context) (*state.Store, error)
 	OtherVoters() []fleet.NodeID
 	Now() time.Time
 	Stamp() time.Time
@@ -76,10 +79,18 @@ func (p *Part) enforce(ctx context.Context, clock *loneClock) error {
 	// Notifications come first, because some announce a deletion. Their failure must not prevent it.
 	failures := []error{p.Host.SetConditions(ctx, notes)}
 	for _, name := range expired {
-		if alone && clock.spares(v.Definition(definition.Parameter, name)) {
+		d := v.Definition(definition.Parameter, name)
+		if alone && clock.spares(d) {
 			continue
 		}
-		answer, err := p.Host.Propose(ctx, &entry.ExpireParameter{Stamp: p.Host.Stamp().UnixNano(), Name: name})
+
+		e, err := p.expiryEntry(ctx, v, d)
+		if err != nil {
+			// Another voter's clock may be a little behind. Other parameters can still be due by it.
+			failures = append(failures, fmt.Errorf("delete parameter %s: %w", name, err))
+			continue
+		}
+		answer, err := p.Host.Propose(ctx, e)
 		if err != nil {
 			return fmt.Errorf("delete parameter %s: %w", name, err)
 		}

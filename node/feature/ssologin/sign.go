@@ -11,11 +11,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"fleet/node/command/cosign"
@@ -126,45 +122,15 @@ func collectSignatures[Req any](
 	ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte,
 	method rpc.Op[Req, rpc.SignatureResponse], req *Req, waitForAll bool,
 ) (signatures []identity.KeySignature, declined []string, _ error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	signatures, declined = cosign.Poll[Req]{
+		Use:        use,
+		Statement:  message,
+		Method:     method,
+		Inputs:     req,
+		Mismatch:   "its signature does not match the expected login data; if no provider or role has just changed, check that all voters run the same release",
+		WaitForAll: waitForAll,
+	}.Run(ctx, s, trust)
 
-	// This host's own signature counts only if trust lists it as a voter.
-	key := s.QuorumKey()
-	others := slices.Clone(trust.Voters)
-	if i := slices.IndexFunc(others, func(v identity.TrustVoter) bool { return v.Key == key.Public() }); i >= 0 {
-		signatures = []identity.KeySignature{{Key: key.Public().ID(), Signature: key.Sign(use, message)}}
-		others = slices.Delete(others, i, i+1)
-	}
-	if len(signatures) >= trust.K && !waitForAll {
-		return signatures, nil, nil
-	}
-
-	var mu sync.Mutex // guards signatures and declined
-	var asking sync.WaitGroup
-	for _, voter := range others {
-		asking.Go(func() {
-			resp, err := method.Call(ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
-			if err == nil && !identity.Verify(voter.Key, use, message, resp.Signature) {
-				err = errors.New("its signature does not match the expected login data; if no provider or role has just changed, check that all voters run the same release")
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				reason := strings.ReplaceAll(err.Error(), "\n", "; ")
-				declined = append(declined, fmt.Sprintf("voter %s: %s", s.FSM().Store().NodeName(voter.Node), reason))
-				return
-			}
-			signatures = append(signatures, identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature})
-			if len(signatures) >= trust.K && !waitForAll {
-				cancel() // the remaining calls are not needed
-			}
-		})
-	}
-	asking.Wait()
-
-	slices.Sort(declined)
 	if len(signatures) < trust.K {
 		return nil, declined, fleet.Errorf(fleet.Unavailable, "%d voters must agree on a login; %s", trust.K, strings.Join(declined, "; "))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/statewriter"
+	"fleet/node/command/cosign"
 	"fleet/node/feature/oidc"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -28,12 +29,11 @@ import (
 
 // Host is the voter that a Service runs on.
 type Host interface {
+	cosign.Pollster
 	FSM() *raftfsm.FSM
 	Read(ctx context.Context) (*state.Store, error)
 	Now() time.Time   // the wall clock
 	Stamp() time.Time // fleet time
-	QuorumKey() identity.PrivateKey
-	QuorumRPC() *rpc.Client
 	Notes() *audit.Notes
 }
 

@@ -46,3 +46,9 @@ type GrantedVersion struct {
 	Stamp      int64              `msgpack:"s"`
 	Content    fleet.Digest       `msgpack:"c"` // digest of the stored value, which for a secret is the ciphertext
 }
+
+// ExpiryRequest asks a voter to sign the deletion of a parameter whose Expiration policy is due.
+type ExpiryRequest struct {
+	Name  string `msgpack:"n"`
+	Stamp int64  `msgpack:"s"` // the leader's fleet time
+}

@@ -186,6 +186,7 @@ var (
 	MethodTestSink      = unary[TestSinkRequest, Empty]("TestSink", fromQuorum, unmetered, 1<<10, 1<<10, 8, 45*time.Second)
 	MethodProviders     = unary[ProvidersRequest, SignatureResponse]("Providers", fromQuorum, unmetered, 1<<10, 1<<10, 32, 20*time.Second)
 	MethodLogin         = unary[LoginRequest, SignatureResponse]("Login", fromQuorum, unmetered, 128<<10, 1<<10, 32, 20*time.Second)
+	MethodExpiry        = unary[ExpiryRequest, SignatureResponse]("Expiry", fromQuorum, unmetered, 4<<10, 1<<10, 4, 20*time.Second)
 	MethodRelay         = unary[RelayRequest, RelayResponse]("Relay", fromQuorum, unmetered, maxRelayed+1<<10, 96<<10, 100, 60*time.Second)
 )
 

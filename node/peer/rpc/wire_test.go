@@ -158,6 +158,7 @@ func samples() []any {
 		&TestSinkRequest{Name: "ops", ID: command},
 		&ProvidersRequest{Challenge: []byte("challenge"), Discover: "corp"},
 		&LoginRequest{Provider: "corp", Key: fleet.PublicKey{1}, Seconds: 3600, Stamp: 1, IDToken: "id", AccessToken: "access"},
+		&ExpiryRequest{Name: "/db/token", Stamp: 1},
 		&SignatureResponse{Signature: []byte("signature")},
 		&DialBackResponse{TCP: true, UDP: true},
 		&PackageHead{Ticket: []byte("ticket"), Package: "openssl.amd64 3.0.17-1", Digest: fleet.Digest{1}},
