@@ -71,7 +71,7 @@ func (s *sshSite) enrollDespiteFaults() {
 	s.expect(enrollLine("--new acme --root-key acme.key host2"), 1, "began to create fleet acme on host1")
 	s.interrupt(second, "before.* join ", syscall.SIGINT)
 
-	s.expect("ssh -fNL 7790:host1:7790 jump >/dev/null 2>&1", 0)
+	s.expect("ssh -a -fNL 7790:host1:7790 jump >/dev/null 2>&1", 0)
 
 	// Use a copy of the credential, because it remembers the tunnel's address.
 	s.expect("cp /root/.config/fleet/acme /root/copy", 0)

@@ -16,7 +16,7 @@ import (
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	AskSudo, OpenFirewall, Passphrase flagdef.Bool
+	AskSudo, ForwardAgent, OpenFirewall, Passphrase flagdef.Bool
 
 	Concurrency flagdef.Int
 
@@ -57,6 +57,7 @@ Exit codes: 0 success, 1 failed, 2 some hosts failed, 3 no quorum, 4 permission 
 			opt.Inventory.Define("Ansible inventory `FILE`, in INI or YAML; each group becomes a label group/NAME=true", "i"),
 			opt.SetLabel.Define("give each new host the label `KEY=VALUE`; may be repeated"),
 			opt.AskSudo.Define("prompt for the sudo password; or put it in the file named by "+sudoPasswordFile, "K"),
+			opt.ForwardAgent.Define("forward your ssh agent, if sudo authenticates with it; the hosts can then use all of its keys"),
 			opt.SSHOption.Define("pass `OPTION` to ssh -o, such as ProxyJump=bastion; may be repeated"),
 			opt.Binary.Define("install this fleet binary `FILE` on hosts of its architecture; may be repeated (default: this binary)"),
 			opt.OpenFirewall.Define("open fleet's port where ufw or firewalld is active"),

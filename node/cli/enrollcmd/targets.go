@@ -45,16 +45,37 @@ func readTargets(env *cmdenv.Env, c *cli.Context) ([]enroll.Target, error) {
 		return nil, cmdenv.Usagef("no hosts to enroll").WithHint("name them, as in 'web[01-20]', or use --inventory FILE")
 	}
 
+	sshOptions := opt.SSHOption.Get(c)
 	var sshArgs []string
-	for _, option := range opt.SSHOption.Get(c) {
+	for _, option := range sshOptions {
 		sshArgs = append(sshArgs, "-o", option)
 	}
+
+	// Only the command line can allow a forwarding. An inventory or ssh configuration serves other purposes too.
+	forwardAgent := opt.ForwardAgent.Get(c) || enables(sshOptions, "ForwardAgent")
+	delegateKerberos := enables(sshOptions, "GSSAPIDelegateCredentials")
+
 	for i := range targets {
 		target := &targets[i]
 		target.SSH.Args = slices.Concat(sshArgs, target.SSH.Args) // ssh uses the first value of an option
+		target.SSH.ForwardAgent = forwardAgent
+		target.SSH.DelegateKerberos = delegateKerberos
 		maps.Copy(target.Labels, labels)
 	}
 	return targets, nil
+}
+
+// enables reports whether ssh options, each NAME=VALUE or NAME VALUE, turn a setting on. Besides yes,
+// the value can be the path of an agent's socket.
+func enables(sshOptions []string, name string) bool {
+	isSeparator := func(r rune) bool { return strings.ContainsRune("= \t\"'", r) }
+	for _, option := range sshOptions {
+		words := strings.FieldsFunc(strings.ToLower(option), isSeparator)
+		if len(words) > 1 && strings.EqualFold(words[0], name) {
+			return words[1] != "no" && words[1] != "false"
+		}
+	}
+	return false
 }
 
 func readLabels(c *cli.Context) (map[string]string, error) {

@@ -33,7 +33,7 @@ func (e *enrollment) connect(ctx context.Context, hosts []*host) error {
 
 		e.api = api
 		e.Client = options
-		remedy := fmt.Sprintf("for other commands, run ssh -fNL 7790:%s %s, and set FLEET_ADDRESS=127.0.0.1", api.Address(), h.SSH.Host)
+		remedy := fmt.Sprintf("for other commands, run ssh -a -fNL 7790:%s %s, and set FLEET_ADDRESS=127.0.0.1", api.Address(), h.SSH.Host)
 		e.warn("this machine cannot reach the voters, so this run uses an ssh tunnel", remedy)
 		return nil
 	}

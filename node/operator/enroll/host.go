@@ -76,12 +76,22 @@ func (h *host) logIn(ctx context.Context) (err error) {
 		return fleet.Errorf(fleet.Unavailable, "%w", err).
 			WithHint("ssh HOST must work without a prompt; for unknown host keys, add --ssh-option StrictHostKeyChecking=accept-new")
 	case errors.Is(err, openssh.ErrPasswordNeeded):
-		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("add --ask-sudo")
+		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("add --ask-sudo%s", h.agentHint())
 	case errors.Is(err, openssh.ErrSudo):
 		return fleet.Errorf(fleet.Denied, "%w", err).
-			WithHint("sudoers must let the account run /bin/sh, and must not set requiretty for it; or log in as root")
+			WithHint("sudoers must let the account run /bin/sh, and must not set requiretty for it; or log in as root%s", h.agentHint())
+	case errors.Is(err, openssh.ErrPasswordWrong):
+		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("check the password%s", h.agentHint())
 	}
 	return err
+}
+
+// agentHint continues the hint for a failure of sudo, which may use pam_ssh_agent_auth.
+func (h *host) agentHint() string {
+	if h.SSH.ForwardAgent {
+		return ""
+	}
+	return "; if sudo authenticates with your ssh agent, add --forward-agent"
 }
 
 // run runs a script as root.

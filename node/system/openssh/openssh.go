@@ -1,5 +1,8 @@
 // Package openssh reaches hosts with the system's ssh client, so that the user's configuration,
 // jump hosts, agent and known hosts apply.
+//
+// Forwardings are the exception. A host may be compromised, and the user's agent can hold an
+// operator key or the root key, so nothing is forwarded unless the Destination allows it.
 package openssh
 
 import (
@@ -19,7 +22,13 @@ const outputDelay = time.Second
 // ssh uses the first value that it gets for an option. A Destination's arguments go between these
 // two lists, so they can override only the second.
 var (
-	requiredArgs = []string{"-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR"}
+	requiredArgs = []string{
+		"-oRemoteCommand=none", "-oClearAllForwardings=yes", "-oLogLevel=ERROR",
+
+		// A shared connection keeps the forwardings that it started with, so none is left behind.
+		// One that the user has opened is still used: it may be the only login without a prompt.
+		"-oControlMaster=no", "-oControlPersist=no",
+	}
 
 	// BatchMode is set because many ssh processes cannot share one terminal for their prompts.
 	defaultArgs = []string{"-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=15"}
@@ -30,6 +39,26 @@ type Destination struct {
 	Host    string   // a name, an address, or an alias from the ssh configuration
 	Args    []string // options for ssh
 	Program string   // the client; empty selects the ssh in PATH
+
+	ForwardAgent     bool // let the host use the user's agent
+	DelegateKerberos bool // give the host the user's Kerberos tickets
+}
+
+// finalFlags returns the flags that must follow d.Args. Unlike with options, the last flag wins, and
+// it also overrides the option with the same meaning.
+func (d Destination) finalFlags() []string {
+	agent := "-a"
+	if d.ForwardAgent {
+		agent = "-A"
+	}
+	kerberos := "-k"
+	if d.DelegateKerberos {
+		kerberos = "-K"
+	}
+
+	const noX11 = "-x"
+	const noTerminal = "-T" // it would echo and alter the input
+	return []string{agent, kerberos, noX11, noTerminal}
 }
 
 // command returns an ssh process that is killed when ctx ends.
@@ -39,8 +68,7 @@ func (d Destination) command(ctx context.Context, remoteCommand ...string) *exec
 		program = "ssh"
 	}
 
-	// A terminal would echo and alter the input. Unlike with other options, the last of -t and -T wins.
-	args := slices.Concat(requiredArgs, d.Args, defaultArgs, []string{"-T", "--", d.Host}, remoteCommand)
+	args := slices.Concat(requiredArgs, d.Args, defaultArgs, d.finalFlags(), []string{"--", d.Host}, remoteCommand)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.WaitDelay = outputDelay
 	return cmd
@@ -53,6 +81,7 @@ func (d Destination) Dial(ctx context.Context, _, address string) (net.Conn, err
 	ctx, kill := context.WithCancel(context.WithoutCancel(ctx))
 
 	d.Args = slices.Concat(d.Args, []string{"-W", address})
+	d.ForwardAgent = false // a tunnel runs no sudo
 	cmd := d.command(ctx)
 	callerEnd, sshEnd := net.Pipe()
 	cmd.Stdout = sshEnd
