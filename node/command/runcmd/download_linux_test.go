@@ -269,6 +269,27 @@ func TestGitUsesTheAgentsProxy(t *testing.T) {
 	}
 }
 
+// A Git server gets no access to the agent that holds privateSSHKey, whatever the host's ssh
+// configuration asks for.
+func TestGitForwardsNothing(t *testing.T) {
+	needTools(t, "ssh")
+	config := filepath.Join(t.TempDir(), "config")
+	const forwarding = "ForwardAgent yes\nForwardX11 yes\nRemoteForward 2200 127.0.0.1:22\n"
+	testcheck.NoError(t, os.WriteFile(config, []byte(forwarding), 0o600))
+
+	// With -G, ssh prints its settings and does not connect.
+	ssh := exec.CommandContext(t.Context(), "sh", "-c", `$GIT_SSH_COMMAND -G -F "$0" server`, config)
+	ssh.Env = append(os.Environ(), gitEnvironment(&document.Repository{}, os.Getenv)...)
+	settings, err := ssh.Output()
+	testcheck.NoError(t, err)
+
+	for _, unwanted := range []string{"forwardagent yes", "forwardx11 yes", "remoteforward 2200"} {
+		if strings.Contains(string(settings), "\n"+unwanted) {
+			t.Errorf("ssh has the setting %q, want no forwarding", unwanted)
+		}
+	}
+}
+
 func TestAnsiblePlaybooks(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

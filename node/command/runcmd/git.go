@@ -100,7 +100,8 @@ func gitEnvironment(r *document.Repository, getenv func(string) string) []string
 		"GIT_ALLOW_PROTOCOL=" + r.Protocol, // also prevents a redirect from https to http
 	}
 
-	ssh := "GIT_SSH_COMMAND=ssh -o BatchMode=yes"
+	// The host's ssh configuration must not forward anything to the server, least of all the agent with the key.
+	ssh := "GIT_SSH_COMMAND=ssh -a -k -x -o ClearAllForwardings=yes -o BatchMode=yes"
 	if r.SkipHostKeyChecking {
 		ssh += " -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR"
 	}
