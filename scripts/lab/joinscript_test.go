@@ -25,7 +25,8 @@ func TestJoinScript(t *testing.T) {
 
 	t.Log("a revoked script downloads nothing")
 	ctl1.Fleet("activation", "rm", regexp.MustCompile(`[0-9a-f-]{36}`).FindString(revoked.Stderr)).OK()
-	web1.RunIn(lab.Input{Stdin: revoked.Stdout}, "sh").Want(1).Has("was revoked")
+	const noPauses = "sleep() { :; }\n"
+	web1.RunIn(lab.Input{Stdin: noPauses + revoked.Stdout}, "sh").Want(1).Has("was revoked")
 	web1.Sh("ls /usr/bin/fleet*").Want(2)
 
 	t.Log("the voter is down when web1 first runs the script")

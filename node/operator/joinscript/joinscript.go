@@ -36,6 +36,8 @@ type scriptValues struct {
 	Activation string
 	Voters     string // separated by spaces
 	Expires    int64  // Unix time
+	MaxSize    int64  // of one download, in bytes
+	MaxSeconds int64  // of one download
 	Binaries   []scriptBinary
 }
 
@@ -48,6 +50,8 @@ func Render(token identity.JoinToken, expires time.Time, binaries Binaries) (str
 		Activation: string(token.Activation),
 		Voters:     strings.Join(token.Addresses, " "),
 		Expires:    expires.Unix(),
+		MaxSize:    fleet.MaxBinary,
+		MaxSeconds: int64(fleet.BinaryTime(fleet.MaxBinary).Seconds()),
 	}
 	for _, platform := range binaries.Platforms() {
 		values.Binaries = append(values.Binaries, scriptBinary{Uname: unames[platform], Digest: binaries[platform].String()})
