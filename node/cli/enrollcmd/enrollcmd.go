@@ -152,7 +152,7 @@ func useNewFleet(env *cmdenv.Env, c *cli.Context, options *enroll.Options) error
 	if err := checkNewFleetFlags(env, c); err != nil {
 		return err
 	}
-	voters, err := expandNames(opt.Voters.Get(c), options.Targets)
+	voters, err := groupsOfTargets(options.Targets).expand(opt.Voters.Get(c))
 	if err != nil {
 		return fmt.Errorf("--voters: %w", err)
 	}

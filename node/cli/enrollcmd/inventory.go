@@ -51,59 +51,92 @@ func inventoryTargets(path string, sets []string) ([]enroll.Target, error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []enroll.Target
-	for _, host := range hosts {
-		all = append(all, targetOf(host))
+	if len(sets) > 0 {
+		hosts, err = selectHosts(path, hosts, sets)
+		if err != nil {
+			return nil, err
+		}
 	}
-	if len(sets) == 0 {
-		return all, nil
+
+	// A target takes far more memory than a host, which shares its values with the others.
+	if err := enroll.CheckHostCount(len(hosts)); err != nil {
+		return nil, err
+	}
+	var targets []enroll.Target
+	labels := groupLabels{}
+	for _, host := range hosts {
+		targets = append(targets, targetOf(host, labels))
+	}
+	return targets, nil
+}
+
+func selectHosts(path string, hosts []ansibleinventory.Host, sets []string) ([]ansibleinventory.Host, error) {
+	known := hostGroups{}
+	for _, host := range hosts {
+		known[host.Name] = host.Groups
 	}
 
 	selected := map[string]bool{}
 	for _, set := range sets {
-		names, err := expandNames(set, all)
+		names, err := known.expand(set)
 		if err != nil {
 			return nil, err
 		}
 		for _, name := range names {
-			if !hasTarget(all, name) {
+			if !known.has(name) {
 				return nil, cmdenv.Usagef("%s has no host %s", path, name).WithHint("to select a group, write @GROUP")
 			}
 			selected[name] = true
 		}
 	}
-	return slices.DeleteFunc(all, func(t enroll.Target) bool { return !selected[t.Name] }), nil
+	return slices.DeleteFunc(hosts, func(h ansibleinventory.Host) bool { return !selected[h.Name] }), nil
 }
 
-func hasTarget(targets []enroll.Target, name string) bool {
-	return slices.ContainsFunc(targets, func(t enroll.Target) bool { return t.Name == name })
-}
+// hostGroups has the groups of each host, by its name.
+type hostGroups map[string][]string
 
-// expandNames expands a node set in which @GROUP stands for the targets in an inventory's group.
-func expandNames(set string, targets []enroll.Target) ([]string, error) {
-	// Inventories allow names that node sets do not, such as db_1.
-	if items := strings.Split(set, ","); hasAllTargets(targets, items) {
-		slices.Sort(items)
-		return slices.Compact(items), nil
+func groupsOfTargets(targets []enroll.Target) hostGroups {
+	known := hostGroups{}
+	for _, target := range targets {
+		var groups []string
+		for key, value := range target.Labels {
+			if group, ok := strings.CutPrefix(key, groupLabelPrefix); ok && value == groupLabelValue {
+				groups = append(groups, group)
+			}
+		}
+		known[target.Name] = groups
 	}
-
-	members := func(group string) ([]string, error) { return groupMembers(targets, group) }
-	return nodeset.Expand(set, fleet.MaxHosts, nodeset.Fleet{Group: members})
+	return known
 }
 
-func hasAllTargets(targets []enroll.Target, names []string) bool {
+func (g hostGroups) has(name string) bool {
+	_, found := g[name]
+	return found
+}
+
+func (g hostGroups) hasAll(names []string) bool {
 	for _, name := range names {
-		if !hasTarget(targets, name) {
+		if !g.has(name) {
 			return false
 		}
 	}
 	return true
 }
 
-func groupMembers(targets []enroll.Target, group string) (names []string, _ error) {
-	for _, target := range targets {
-		if group == "all" || target.Labels[groupLabelPrefix+group] == groupLabelValue {
-			names = append(names, target.Name)
+// expand expands a node set in which @GROUP stands for the hosts in a group.
+func (g hostGroups) expand(set string) ([]string, error) {
+	// Inventories allow names that node sets do not, such as db_1.
+	if items := strings.Split(set, ","); g.hasAll(items) {
+		slices.Sort(items)
+		return slices.Compact(items), nil
+	}
+	return nodeset.Expand(set, fleet.MaxHosts, nodeset.Fleet{Group: g.members})
+}
+
+func (g hostGroups) members(group string) (names []string, _ error) {
+	for name, groups := range g {
+		if group == "all" || slices.Contains(groups, group) {
+			names = append(names, name)
 		}
 	}
 	if len(names) == 0 {
@@ -112,17 +145,39 @@ func groupMembers(targets []enroll.Target, group string) (names []string, _ erro
 	return names, nil
 }
 
+// groupLabels has the label of each group, so that its hosts share one key.
+type groupLabels map[string]groupLabel
+
+type groupLabel struct {
+	key string
+	err error // why the key is invalid
+}
+
+func (l groupLabels) of(group string) groupLabel {
+	label, known := l[group]
+	if known {
+		return label
+	}
+
+	label.key = groupLabelPrefix + group
+	if err := fleet.CheckLabel(label.key, groupLabelValue); err != nil {
+		label.err = fmt.Errorf("the group %s cannot become a label: %w", group, err)
+	}
+	l[group] = label
+	return label
+}
+
 // targetOf converts a host of an inventory. What is unsupported fails only that host.
-func targetOf(host ansibleinventory.Host) enroll.Target {
+func targetOf(host ansibleinventory.Host, labels groupLabels) enroll.Target {
 	target := enroll.Target{Name: host.Name, Labels: map[string]string{}}
 	target.SSH, target.Err = destinationOf(host)
 
 	for _, group := range host.Groups {
-		key := groupLabelPrefix + group
-		if err := fleet.CheckLabel(key, groupLabelValue); err != nil {
-			target.Err = fmt.Errorf("the group %s cannot become a label: %w", group, err)
+		label := labels.of(group)
+		if label.err != nil {
+			target.Err = label.err
 		}
-		target.Labels[key] = groupLabelValue
+		target.Labels[label.key] = groupLabelValue
 	}
 
 	// A password from a vault or a template cannot be read. If sudo needs it, that error asks for --ask-sudo.

@@ -79,12 +79,20 @@ type enrollment struct {
 	api      *client.Client // nil until the fleet exists
 }
 
+// CheckHostCount fails if one run cannot enroll that many hosts.
+func CheckHostCount(count int) error {
+	if count > MaxHosts {
+		return operator.Usagef("%d hosts exceed the limit of %d for one run", count, MaxHosts).
+			WithHint("enroll them in parts, each named by a node set")
+	}
+	return nil
+}
+
 // Run enrolls the targets. The failures of single hosts are in the result. An error means that
 // the run stopped early; the result then shows how far it got, unless it contacted no host.
 func Run(ctx context.Context, o Options) (*Result, error) {
-	if len(o.Targets) > MaxHosts {
-		return nil, operator.Usagef("%d hosts exceed the limit of %d for one run", len(o.Targets), MaxHosts).
-			WithHint("enroll them in parts, each named by a node set")
+	if err := CheckHostCount(len(o.Targets)); err != nil {
+		return nil, err
 	}
 
 	e := &enrollment{Options: o}

@@ -20,10 +20,7 @@ import (
 	"fleet/node/lib/savedtext"
 )
 
-const (
-	maxFileSize = 8 << 20
-	vaultHeader = "$ANSIBLE_VAULT;"
-)
+const vaultHeader = "$ANSIBLE_VAULT;"
 
 // Host is a host of an inventory.
 type Host struct {
@@ -33,7 +30,7 @@ type Host struct {
 }
 
 // Var returns the first of the named variables that is set, or "". It fails if only Ansible
-// could compute the value. Such a value is no obstacle until a caller needs it.
+// could compute the value, or if it is too long. Such a value is no obstacle until a caller needs it.
 func (h Host) Var(names ...string) (string, error) {
 	for _, name := range names {
 		value := h.Vars[name]
@@ -42,6 +39,8 @@ func (h Host) Var(names ...string) (string, error) {
 			return "", fleet.Errorf(fleet.Invalid, "%s of %s: Ansible Vault is not supported", name, h.Name)
 		case strings.Contains(value, "{{"), strings.Contains(value, "{%"):
 			return "", fleet.Errorf(fleet.Invalid, "%s of %s: templates are not supported", name, h.Name)
+		case len(value) > maxValueLength:
+			return "", fleet.Errorf(fleet.Invalid, "%s of %s is longer than %d bytes", name, h.Name, maxValueLength)
 		case value != "":
 			return value, nil
 		}

@@ -81,7 +81,11 @@ func (p *iniParser) parseLine(line string) error {
 }
 
 func (p *iniParser) startSection(groupName, section string) error {
-	p.group = p.inv.ensureGroup(groupName)
+	g, err := p.inv.ensureGroup(groupName)
+	if err != nil {
+		return err
+	}
+	p.group = g
 	p.section = section
 
 	switch section {
@@ -101,7 +105,10 @@ func (p *iniParser) parseChild(line string) error {
 		return errors.New("expected a group name")
 	}
 
-	child := p.inv.ensureGroup(match[1])
+	child, err := p.inv.ensureGroup(match[1])
+	if err != nil {
+		return err
+	}
 	child.parents = append(child.parents, p.group)
 	p.uses = append(p.uses, groupUse{child, p.line})
 	return nil

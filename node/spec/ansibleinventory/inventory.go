@@ -16,9 +16,6 @@ const (
 	groupUngrouped = "ungrouped"
 )
 
-// maxEntries limits how many hosts a file lists, counting a host each time that it appears.
-const maxEntries = 100_000
-
 // priorityVar orders groups of equal depth. It counts only in the inventory file itself.
 const (
 	priorityVar     = "ansible_group_priority"
@@ -30,17 +27,22 @@ type variables map[string]string
 
 // set stores a variable, unless it only concerns playbooks.
 func (v variables) set(name, value string) {
-	if strings.HasPrefix(name, "ansible_") {
-		v[name] = value
+	if !strings.HasPrefix(name, "ansible_") || len(name) > maxNameLength {
+		return
 	}
+
+	// Host.Var rejects a longer value, so one more byte is enough. The copies let the file's text be freed.
+	kept := value[:min(len(value), maxValueLength+1)]
+	v[strings.Clone(name)] = strings.Clone(kept)
 }
 
 // inventory is what both formats describe: hosts in groups, and groups in other groups.
 type inventory struct {
-	groups  map[string]*group
-	hosts   map[string]*host
-	order   []string // host names, by first appearance
-	entries int
+	groups   map[string]*group
+	hosts    map[string]*host
+	order    []string // host names, by first appearance
+	entries  int
+	searches int // calls of groupsOf
 }
 
 type group struct {
@@ -48,6 +50,7 @@ type group struct {
 	parents  []*group
 	vars     variables // from the inventory file
 	fileVars variables // from group_vars
+	foundBy  int       // the last of inventory.searches that reached the group
 
 	// Set by rank.
 	ranking  bool // rank is visiting the group's ancestors
@@ -57,23 +60,32 @@ type group struct {
 
 type host struct {
 	groups   []*group
-	vars     variables // from the inventory file
-	fileVars variables // from host_vars
+	vars     []variables // from each of its entries in the inventory file; the hosts of a range share them
+	fileVars variables   // from host_vars
 }
 
 func newInventory() *inventory {
-	inv := &inventory{groups: map[string]*group{}, hosts: map[string]*host{}}
-	inv.ensureGroup(groupAll)
-	inv.ensureGroup(groupUngrouped)
-	return inv
+	groups := map[string]*group{groupAll: newGroup(groupAll), groupUngrouped: newGroup(groupUngrouped)}
+	return &inventory{groups: groups, hosts: map[string]*host{}}
+}
+
+func newGroup(name string) *group {
+	return &group{name: name, vars: variables{}, priority: defaultPriority}
 }
 
 // ensureGroup returns a group, which it creates if necessary.
-func (inv *inventory) ensureGroup(name string) *group {
-	if inv.groups[name] == nil {
-		inv.groups[name] = &group{name: name, vars: variables{}, priority: defaultPriority}
+func (inv *inventory) ensureGroup(name string) (*group, error) {
+	switch {
+	case inv.groups[name] != nil:
+		return inv.groups[name], nil
+	case len(name) > maxNameLength:
+		return nil, fmt.Errorf("the name of a group is longer than %d bytes", maxNameLength)
+	case len(inv.groups) >= maxGroups:
+		return nil, fmt.Errorf("more than %d groups", maxGroups)
 	}
-	return inv.groups[name]
+
+	inv.groups[name] = newGroup(name)
+	return inv.groups[name], nil
 }
 
 func (g *group) isImplicit() bool { return g.name == groupAll || g.name == groupUngrouped }
@@ -90,17 +102,17 @@ func (inv *inventory) addHosts(g *group, pattern string, vars variables) error {
 	for _, name := range names {
 		h := inv.hosts[name]
 		if h == nil {
-			h = &host{vars: variables{}}
+			h = &host{}
 			inv.hosts[name] = h
 			inv.order = append(inv.order, name)
 
 			// As in Ansible, a port counts only where the host first appears.
 			if port != "" {
-				h.vars["ansible_port"] = port
+				h.vars = append(h.vars, variables{"ansible_port": port})
 			}
 		}
 		h.groups = append(h.groups, g)
-		maps.Copy(h.vars, vars)
+		h.vars = append(h.vars, vars)
 	}
 	return nil
 }
@@ -111,9 +123,12 @@ func (inv *inventory) resolve() ([]Host, error) {
 		return nil, errors.New("it lists no hosts")
 	}
 	for _, name := range slices.Sorted(maps.Keys(inv.groups)) {
-		if err := inv.groups[name].rank(); err != nil {
+		if err := inv.groups[name].rank(0); err != nil {
 			return nil, err
 		}
+	}
+	if err := inv.checkInheritance(); err != nil {
+		return nil, err
 	}
 
 	var hosts []Host
@@ -123,24 +138,30 @@ func (inv *inventory) resolve() ([]Host, error) {
 	return hosts, nil
 }
 
-// rank sets the depth and priority of a group and its ancestors.
-func (g *group) rank() error {
+// rank sets the depth and priority of a group and its ancestors. below is the number of groups
+// between it and the first call.
+func (g *group) rank(below int) error {
 	switch {
 	case g.ranking, g.name == groupAll && len(g.parents) > 0:
 		return fmt.Errorf("group %q contains itself", g.name)
 	case g.depth > 0, g.name == groupAll:
 		return nil
+	case below >= maxDepth:
+		return errTooDeep
 	}
 
 	g.ranking = true
 	g.depth = 1 // every group is a child of "all"
 	for _, parent := range g.parents {
-		if err := parent.rank(); err != nil {
+		if err := parent.rank(below + 1); err != nil {
 			return err
 		}
 		g.depth = max(g.depth, parent.depth+1)
 	}
 	g.ranking = false
+	if g.depth > maxDepth {
+		return errTooDeep
+	}
 
 	if text, ok := g.vars[priorityVar]; ok {
 		priority, err := strconv.Atoi(text)
@@ -159,16 +180,14 @@ func (inv *inventory) resolveHost(name string) Host {
 	h := inv.hosts[name]
 	resolved := Host{Name: name, Vars: map[string]string{}}
 
-	groups := slices.DeleteFunc(withAncestors(h.groups), (*group).isImplicit)
+	groups, _ := inv.groupsOf(h)
 	for _, g := range groups {
-		resolved.Groups = append(resolved.Groups, g.name)
+		if !g.isImplicit() {
+			resolved.Groups = append(resolved.Groups, g.name)
+		}
 	}
 	slices.Sort(resolved.Groups)
 
-	if len(groups) == 0 {
-		groups = append(groups, inv.groups[groupUngrouped])
-	}
-	groups = append(groups, inv.groups[groupAll])
 	slices.SortFunc(groups, weakestFirst)
 
 	for _, g := range groups {
@@ -177,24 +196,34 @@ func (inv *inventory) resolveHost(name string) Host {
 	for _, g := range groups {
 		maps.Copy(resolved.Vars, g.fileVars)
 	}
-	maps.Copy(resolved.Vars, h.vars)
+	for _, vars := range h.vars {
+		maps.Copy(resolved.Vars, vars)
+	}
 	maps.Copy(resolved.Vars, h.fileVars)
 	return resolved
 }
 
-// withAncestors returns the groups and all their ancestors, each once.
-func withAncestors(groups []*group) []*group {
-	seen := map[*group]bool{}
-	queue := slices.Clone(groups)
-	for len(queue) > 0 {
-		g := queue[0]
-		queue = queue[1:]
-		if !seen[g] {
-			seen[g] = true
-			queue = append(queue, g.parents...)
+// groupsOf returns the groups whose variables a host inherits, each once. visits also counts the
+// groups that it has reached again on another path.
+func (inv *inventory) groupsOf(h *host) (groups []*group, visits int) {
+	inv.searches++
+	queue := slices.Clone(h.groups)
+	for ; visits < len(queue); visits++ {
+		g := queue[visits]
+		if g.foundBy == inv.searches {
+			continue
+		}
+		g.foundBy = inv.searches
+		queue = append(queue, g.parents...)
+		if !g.isImplicit() {
+			groups = append(groups, g)
 		}
 	}
-	return slices.Collect(maps.Keys(seen))
+
+	if len(groups) == 0 {
+		groups = append(groups, inv.groups[groupUngrouped])
+	}
+	return append(groups, inv.groups[groupAll]), visits
 }
 
 // weakestFirst orders groups so that the variables of a later one override those of an earlier one.

@@ -10,12 +10,8 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-const (
-	maxPatternLength = 255
-
-	// letters is the order of an alphabetic range.
-	letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-)
+// letters is the order of an alphabetic range.
+const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
 var (
 	// An IPv6 address needs brackets to have a port. Other hosts have colons only within ranges.
@@ -27,7 +23,6 @@ var (
 
 	errPattern = errors.New("expected a host name or address")
 	errRange   = errors.New("invalid range: expected one such as [1:9], [01:20:2] or [a:f]")
-	errTooMany = fmt.Errorf("more than %d hosts", maxEntries)
 )
 
 // splitPort separates the port, if there is one, from a host pattern.
@@ -44,35 +39,44 @@ func splitPort(pattern string) (hosts, port string) {
 // expandRanges returns the names that a pattern such as rack[a:c]-[01:20] stands for. It fails if
 // there are more than limit.
 func expandRanges(pattern string, limit int) ([]string, error) {
-	if len(pattern) > maxPatternLength || !hostPattern.MatchString(pattern) || strings.HasSuffix(pattern, ":") {
+	if len(pattern) > maxNameLength || !hostPattern.MatchString(pattern) || strings.HasSuffix(pattern, ":") {
 		return nil, errPattern
 	}
 	if limit < 1 {
-		return nil, errTooMany
+		return nil, errTooManyHosts
 	}
 
 	head, rest, hasRange := strings.Cut(pattern, "[")
-	if !hasRange {
-		return []string{pattern}, nil
-	}
-	bounds, tail, closed := strings.Cut(rest, "]")
-	if !closed {
-		return nil, errRange
-	}
-	values, err := rangeValues(bounds)
-	if err != nil {
-		return nil, err
-	}
-
-	var names []string
-	for _, value := range values {
-		expanded, err := expandRanges(head+value+tail, limit-len(names))
+	names := []string{head}
+	for hasRange {
+		bounds, tail, closed := strings.Cut(rest, "]")
+		if !closed {
+			return nil, errRange
+		}
+		values, err := rangeValues(bounds)
 		if err != nil {
 			return nil, err
 		}
-		names = append(names, expanded...)
+		if len(values) > limit/len(names) {
+			return nil, errTooManyHosts
+		}
+
+		var text string // up to the next range
+		text, rest, hasRange = strings.Cut(tail, "[")
+		names = extendNames(names, values, text)
 	}
 	return names, nil
+}
+
+// extendNames returns each of the names with each of the values, followed by text.
+func extendNames(names, values []string, text string) []string {
+	extended := make([]string, 0, len(names)*len(values))
+	for _, name := range names {
+		for _, value := range values {
+			extended = append(extended, name+value+text)
+		}
+	}
+	return extended
 }
 
 // rangeValues expands FIRST:LAST or FIRST:LAST:STEP. FIRST defaults to 0.
@@ -116,7 +120,7 @@ func numberRange(first, last string, step uint64) ([]string, error) {
 		return nil, errRange
 	}
 	if (to-from)/step >= maxEntries {
-		return nil, errTooMany
+		return nil, errTooManyHosts
 	}
 
 	zeroPadded := len(first) > 1 && first[0] == '0'

@@ -16,12 +16,14 @@ var varsExtensions = slices.Concat([]string{""}, yamlExtensions)
 
 // readVarsFiles reads group_vars and host_vars in the inventory's directory.
 func (inv *inventory) readVarsFiles(dir string) error {
+	var reader varsReader
+
 	groupFiles, err := listVarsDir(filepath.Join(dir, "group_vars"))
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(inv.groups)) {
-		inv.groups[name].fileVars, err = groupFiles.read(name)
+		inv.groups[name].fileVars, err = reader.read(groupFiles, name)
 		if err != nil {
 			return err
 		}
@@ -32,7 +34,7 @@ func (inv *inventory) readVarsFiles(dir string) error {
 		return err
 	}
 	for _, name := range inv.order {
-		inv.hosts[name].fileVars, err = hostFiles.read(name)
+		inv.hosts[name].fileVars, err = reader.read(hostFiles, name)
 		if err != nil {
 			return err
 		}
@@ -57,26 +59,35 @@ func listVarsDir(path string) (varsDir, error) {
 	return dir, nil
 }
 
+// A varsReader reads files of variables, and limits their total. Symbolic links can lead to the
+// same files any number of times.
+type varsReader struct{ paths, bytes int }
+
 // read returns the variables of a group or host. Only the first file or directory with its name counts.
-func (d varsDir) read(name string) (variables, error) {
+func (r *varsReader) read(d varsDir, name string) (variables, error) {
 	for _, extension := range varsExtensions {
 		if path, ok := d[name+extension]; ok {
 			vars := variables{}
-			err := readVarsPath(path, vars)
+			err := r.readPath(path, vars)
 			return vars, err
 		}
 	}
 	return nil, nil
 }
 
-// readVarsPath reads a file, or the files below a directory in alphabetical order.
-func readVarsPath(path string, into variables) error {
+// readPath reads a file, or the files below a directory in alphabetical order.
+func (r *varsReader) readPath(path string, into variables) error {
+	r.paths++
+	if r.paths > maxVarsPaths {
+		return fmt.Errorf("group_vars and host_vars have more than %d files and directories", maxVarsPaths)
+	}
+
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
 	if !info.IsDir() {
-		if err := readVarsFile(path, into); err != nil {
+		if err := r.readFile(path, into); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 		return nil
@@ -92,18 +103,23 @@ func readVarsPath(path string, into variables) error {
 		if hiddenOrBackup || !slices.Contains(varsExtensions, filepath.Ext(name)) {
 			continue
 		}
-		if err := readVarsPath(filepath.Join(path, name), into); err != nil {
+		if err := r.readPath(filepath.Join(path, name), into); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func readVarsFile(path string, into variables) error {
+func (r *varsReader) readFile(path string, into variables) error {
 	text, err := readText(path)
 	if err != nil {
 		return err
 	}
+	r.bytes += len(text)
+	if r.bytes > maxVarsBytes {
+		return fmt.Errorf("group_vars and host_vars have more than %d MiB", maxVarsBytes>>20)
+	}
+
 	root, err := parseTree(text)
 	if err != nil {
 		return err

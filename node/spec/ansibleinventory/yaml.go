@@ -33,7 +33,11 @@ func parseYAML(text []byte) (*inventory, error) {
 
 	inv := newInventory()
 	for _, entry := range groups {
-		if err := inv.readGroup(inv.ensureGroup(entry.Key), entry.Value); err != nil {
+		g, err := inv.ensureGroup(entry.Key)
+		if err != nil {
+			return nil, entry.Errorf("%v", err)
+		}
+		if err := inv.readGroup(g, entry.Value); err != nil {
 			return nil, err
 		}
 	}
@@ -92,7 +96,10 @@ func (inv *inventory) readChildren(parent *group, node *datafile.Node) error {
 	}
 
 	for _, entry := range children {
-		child := inv.ensureGroup(entry.Key)
+		child, err := inv.ensureGroup(entry.Key)
+		if err != nil {
+			return entry.Errorf("%v", err)
+		}
 		child.parents = append(child.parents, parent)
 		if err := inv.readGroup(child, entry.Value); err != nil {
 			return err
