@@ -296,7 +296,9 @@ func (x *index) addCustomTable(typ string) error {
 	for x.isNameTaken(t.Table) { // types can differ only in case or punctuation
 		t.Table += "_"
 	}
-	return x.addTable(t)
+
+	// Tables that a full disk left incomplete could never be created again.
+	return x.db.atomically(func() error { return x.addTable(t) })
 }
 
 // addCustomColumn adds an attribute to a custom type, unless it exists or is not allowed.

@@ -157,6 +157,28 @@ func (x *index) upsertHost(list *inventory.Signed, today day) (id int64, err err
 	return id, err
 }
 
+// hasReport reports whether a report is already indexed.
+func (x *index) hasReport(list *inventory.Signed) (found bool, err error) {
+	err = x.db.run("SELECT 1 FROM host WHERE node = ? AND made = ?", func(*sqlite3.Stmt) error {
+		found = true
+		return nil
+	}, string(list.Node), list.Made)
+	if !found || err != nil {
+		return false, err
+	}
+
+	// An import from another release keeps the time of a report, but invalidates some of its parts.
+	for _, p := range list.Parts {
+		if p.Digest.IsZero() {
+			continue
+		}
+		if same, err := x.hasPart(list.Node, p); !same || err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
 // hasPart reports whether this version of a report part is already indexed.
 func (x *index) hasPart(node fleet.NodeID, p inventoryspec.Part) (same bool, err error) {
 	const query = `SELECT 1 FROM part JOIN host ON id = host

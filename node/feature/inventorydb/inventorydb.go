@@ -4,9 +4,11 @@
 // Its directory has two SQLite files. reports.db is the source of truth: each host's newest
 // signed report, with its contents. index.db is derived from it, with a table for each type in
 // inventoryspec. The index is rebuilt if it is missing, corrupt or from another release;
-// its history then comes from a daily copy. Rows that hosts share, such as most packages, are
-// stored once. Each host references its rows with a first and a last day, which allows
-// historical queries.
+// its history then comes from a daily copy. An index that may lack a report is closed, and opening
+// it adds what it lacks.
+//
+// Rows that hosts share, such as most packages, are stored once. Each host references its rows
+// with a first and a last day, which allows historical queries.
 package inventorydb
 
 import (
@@ -181,7 +183,7 @@ func (f *Facts) loadOrReplaceReports(ctx context.Context) error {
 func (f *Facts) openOrRebuildIndex(ctx context.Context) (err error) {
 	f.index, err = openIndex(f.indexFile())
 	if err == nil {
-		return nil
+		return f.catchUp(ctx)
 	}
 	if _, statErr := os.Stat(f.indexFile()); statErr == nil && isTemporary(err) {
 		return err // a rebuild would lose the history since its last copy
@@ -198,16 +200,53 @@ func (f *Facts) openOrRebuildIndex(ctx context.Context) (err error) {
 	return f.rebuild(ctx, err)
 }
 
-// loadReports opens the reports database, and notes which reports it holds.
+// catchUp indexes the stored reports that a crash or a full disk has kept out of the index.
+func (f *Facts) catchUp(ctx context.Context) error {
+	err := f.reports.each(ctx, func(list *inventory.Signed) error {
+		indexed, err := f.index.hasReport(list)
+		if indexed || err != nil {
+			return err
+		}
+
+		err = f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		if isCorrupt(err) {
+			return err
+		}
+		return f.skipUnusable(list, err)
+	})
+	if isCorrupt(err) {
+		return f.rebuild(ctx, err)
+	}
+	return err
+}
+
+// skipUnusable takes the result of indexing a report, and returns only a failure that is not the
+// report's fault. One host's report must not keep the others out of the index. Queries list that
+// host as unknown.
+func (f *Facts) skipUnusable(list *inventory.Signed, err error) error {
+	if err == nil || isSystemFailure(err) {
+		return err
+	}
+	f.host.Log("facts").Warn("cannot index an inventory report", "node", list.Node, "err", err)
+	return nil
+}
+
+// loadReports opens the reports database, and notes which reports it holds. Opening the index
+// adds any that it lacks, so they need not be sent again.
 func (f *Facts) loadReports(ctx context.Context, name string) (err error) {
 	f.reports, err = openReports(name)
 	if err != nil {
 		return err
 	}
 	return f.reports.each(ctx, func(list *inventory.Signed) error {
-		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
+		f.markHeld(list)
 		return nil
 	})
+}
+
+// markHeld notes that a stored report need not be sent again.
+func (f *Facts) markHeld(list *inventory.Signed) {
+	f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
 }
 
 const reportsFile = "reports.db"
@@ -233,15 +272,12 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 	hosts := 0
 	err = f.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
-		return index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		err := index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		return f.skipUnusable(list, err)
 	})
 	if err != nil {
 		_ = index.close() // the first error is more useful
-		if ctx.Err() != nil {
-			// Otherwise the next start would use an index that lacks the latest reports.
-			return errors.Join(err, remove(f.indexFile()))
-		}
-		return err
+		return errors.Join(err, remove(f.indexFile()))
 	}
 	f.index = index
 
@@ -314,14 +350,20 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		if err := f.reports.put(list, contents); err != nil {
 			return err
 		}
-		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
-		close(f.changed)
-		f.changed = make(chan struct{})
 
 		err := f.indexReport(ctx, list)
 		if isCorrupt(err) {
-			return f.rebuild(context.WithoutCancel(ctx), err)
+			err = f.rebuild(context.WithoutCancel(ctx), err)
 		}
+		if isSystemFailure(err) || f.index == nil {
+			f.close() // the next use opens the files again, which indexes the report
+			return err
+		}
+
+		// Any other error is the report's fault, and would recur if it were sent again.
+		f.markHeld(list)
+		close(f.changed)
+		f.changed = make(chan struct{})
 		return err
 	})
 }

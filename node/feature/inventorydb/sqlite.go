@@ -112,6 +112,9 @@ func isTemporary(err error) bool {
 	return false
 }
 
+// isSystemFailure reports whether an operation could succeed later with the same data.
+func isSystemFailure(err error) bool { return isTemporary(err) || isDiskProblem(err) }
+
 // escapePath escapes a path for use in an SQLite URI.
 func escapePath(name string) string {
 	var b []byte
