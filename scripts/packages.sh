@@ -17,6 +17,7 @@ if ! [[ $release =~ ^[0-9]+\.[0-9]+\.[0-9]+([-+][0-9A-Za-z.+-]+)?$ ]]; then
 	echo "packages: VERSION is \"$version\"; expected a number such as 1.2.3, 1.2.3-rc.1 or 1.2.3+1" >&2
 	exit 1
 fi
+scripts/packages/check-go.sh "$("${GO:-go}" env GOVERSION)"
 if [ -n "${REPOSITORY:-}" ]; then
 	scripts/packages/repository.sh "$REPOSITORY" "${SIGNING_KEY:-}"
 elif [ -n "${SIGNING_KEY:-}" ]; then

@@ -21,6 +21,8 @@ defaults:
 
 env:
   CGO_ENABLED: "0"
+  # go.mod names the oldest release that can build fleet. The jobs use the newest patch release.
+  GO_SERIES: "1.26"
 
 jobs:
   system:
@@ -40,7 +42,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: ${{ env.GO_SERIES }}
+          check-latest: true
       - run: scripts/runners/${{ matrix.script }}.sh
 
   packages:
@@ -57,7 +60,25 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: ${{ env.GO_SERIES }}
+          check-latest: true
       # The images have neither Go nor the tools that a checkout needs, so the runner builds.
       - run: scripts/runners/packages.sh build
       - run: docker run --rm --init --volume "$PWD:/src" "${{ matrix.image }}" /src/scripts/runners/packages.sh tools test scan
+
+  vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: ${{ env.GO_SERIES }}
+          check-latest: true
+      - run: go install golang.org/x/vuln/cmd/govulncheck@v1.10.0
+      - name: Check fleet on each system
+        run: for system in linux darwin windows; do GOOS=$system govulncheck .; done
+      - name: Check the packaging tool
+        run: govulncheck -C scripts/packages .
