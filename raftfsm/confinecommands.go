@@ -22,7 +22,7 @@ import (
 // requiredCommandPermission returns the permission that a command requires, after checking the stored parameters
 // that it carries.
 func (c *confinement) requiredCommandPermission(req *entry.SendCommandV1) (policy.Request, error) {
-	r := req.Permission()
+	r := req.PermissionAt(c.Features())
 	if c.Features() < entry.PackageCheckLevel {
 		r.Parameters = req.Parameters // older voters do not exempt policy.PackageCheckParameter
 	}

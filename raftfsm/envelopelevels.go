@@ -88,6 +88,8 @@ func requestLevel(row *state.Request) uint32 {
 	_, action, _ := strings.Cut(row.Object, "/") // a signal is stored as "EXECUTION-ID/ACTION"
 
 	switch {
+	case isCommand && entry.NeedsQuotingLevel(row.Request):
+		return entry.TrustLevel
 	case isCommand && entry.NeedsPersonalAccountLevel(row.Request):
 		return entry.PersonalAccountLevel
 	case isCommand && entry.NeedsPackageCheckLevel(row.Request):

@@ -49,7 +49,7 @@ func (s *step) mayContinueRun(run fleet.CommandID, sender *fleet.Operator) error
 // patchRunHosts requires permission to send the command to the run's other hosts too. Their patch
 // status becomes unknown if the run does not reach them.
 func (c *confinement) patchRunHosts(req *entry.SendCommandV1) error {
-	need := req.Permission()
+	need := req.PermissionAt(c.Features())
 	permitted := c.may.Hosts(need)
 	for _, id := range slices.Concat(req.PatchRun.Later, req.PatchRun.Offline) {
 		if !permitted(*c.host(id)) {

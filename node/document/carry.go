@@ -44,6 +44,10 @@ const (
 	// would install. Clients add it, and voters do from feature level 7.
 	PackageCheckNeedsUpgrade = "FleetPackageCheckNeedsUpgrade"
 
+	// QuotingNeedsUpgrade marks a command with a value that release 0.5.0 would run as shell code; see
+	// commands.go. Clients add it, and voters do from feature level 8.
+	QuotingNeedsUpgrade = "FleetQuotingNeedsUpgrade"
+
 	// DryRunOnly makes a host resolve the command with ResolveDryRun. Release 0.4.0 rejects it too.
 	DryRunOnly = "FleetDryRunNeedsUpgrade"
 
@@ -67,7 +71,7 @@ const (
 func IsCarried(parameter string) bool {
 	switch parameter {
 	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
-		Tunnels, Association, Hooks, fromStep:
+		QuotingNeedsUpgrade, Tunnels, Association, Hooks, fromStep:
 		return true
 	}
 	return false
@@ -76,7 +80,7 @@ func IsCarried(parameter string) bool {
 // RefuseHostMarkers fails if the parameters of a task or step have a reserved name that changes how
 // a host runs d. The error is that of release 0.4.0, which does not know these names.
 func RefuseHostMarkers(d *Document, parameters map[string][]string) error {
-	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade} {
+	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, QuotingNeedsUpgrade} {
 		if _, set := parameters[name]; set {
 			return d.unknownParameter(name)
 		}

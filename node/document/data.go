@@ -108,8 +108,8 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 	if err := loadStored(v, c.values, c.find); err != nil {
 		return err
 	}
-	if script, sh := s.scriptInput(); script != "" && script == key {
-		return c.checkScript(s, v, sh)
+	if s.isScript(key) {
+		return c.checkScript(s, v, s.scriptShell())
 	}
 
 	name := c.firstUntrustedParameter(v)
@@ -121,7 +121,10 @@ func (c *dataCheck) checkInput(s *Step, key string) error {
 	// added after feature level 6 (Late), and all other actions, must opt in.
 	action := actions.All[s.Action]
 	acceptsData := (action.Resource && !action.Late) || action.AcceptsData
-	isCommand := key == "validate" || key == "verify" || key == "health" // a file step runs these
+
+	// Voters of earlier releases reject data in the commands of file steps for any action.
+	_, isFileCommand := actions.All[ActionFile].ShellInputs[key]
+	isCommand := s.isCommand(key) || isFileCommand
 	switch {
 	case s.takesSecret(key) && action.Resource:
 		return c.checkSecrets(v)

@@ -336,7 +336,9 @@ func TestBuiltin(t *testing.T) {
 			t.Fatalf("%s not found", name)
 		}
 		for _, content := range BuiltinVersions(name) {
-			if findings := parse(t, string(content)).lint(); len(findings) > 0 {
+			// Some parameters, such as Validate of Fleet-File, are meant to be commands.
+			isIntended := func(p Problem) bool { return p.Advice && strings.Contains(p.Text, "allows any command") }
+			if findings := slices.DeleteFunc(parse(t, string(content)).lint(), isIntended); len(findings) > 0 {
 				t.Errorf("%s: %v", name, findings)
 			}
 		}

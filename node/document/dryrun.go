@@ -39,21 +39,20 @@ func ResolveOnHost(d *Document, parameters map[string][]string, find Find) ([]St
 	if _, dryRun := parameters[DryRunOnly]; dryRun {
 		return ResolveDryRun(d, parameters, find)
 	}
+	return hostResolver(d, parameters, find).resolveWithLateChecks()
+}
 
-	steps, env, err := Resolve(d, parameters, find)
+// resolveWithLateChecks is resolve, and also implies the input check where that is newer than level 6.
+func (r *resolver) resolveWithLateChecks() ([]Step, []string, error) {
+	steps, env, err := r.resolve()
 	if err != nil {
 		return nil, nil, err
 	}
-	values, err := d.resolveValues(parameters, find)
-	if err != nil {
-		return nil, nil, err
-	}
 
-	r := &resolver{doc: d, values: values}
 	for i := range steps {
 		s := &steps[i]
 		if s.hasLateCheckMode() && s.Inputs["check"] == nil && r.checkIsDryRun() {
-			s.Inputs["check"] = values["Check"]
+			s.Inputs["check"] = r.values["Check"]
 		}
 	}
 	return steps, env, nil
@@ -62,7 +61,7 @@ func ResolveOnHost(d *Document, parameters map[string][]string, find Find) ([]St
 // ResolveDryRun is like Resolve, but returns steps that only report what they would change. The
 // caller must respect each Step.DryRun.
 func ResolveDryRun(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
-	steps, env, err := Resolve(d, parameters, find)
+	steps, env, err := hostResolver(d, parameters, find).resolve()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -126,7 +125,7 @@ func resolveWithCheck(d *Document, parameters map[string][]string, find Find) (s
 	withCheck := map[string][]string{}
 	maps.Copy(withCheck, parameters)
 	withCheck["Check"] = []string{check}
-	steps, env, err = Resolve(d, withCheck, find)
+	steps, env, err = hostResolver(d, withCheck, find).resolve()
 	return steps, env, err == nil // allowedValues can forbid the new value
 }
 

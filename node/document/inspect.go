@@ -82,8 +82,12 @@ type invocation struct {
 
 // walk inspects the steps of a document, and those of the documents that it runs.
 func (x *Inspection) walk(call invocation, find Find) {
-	// The errors are ignored, because Bind has already resolved the command and reported them.
-	steps, _, _ := ResolveOnHost(call.doc, call.parameters, find)
+	// The errors are ignored, because Bind has already resolved the command and reported them. Only
+	// hosts reject some values in commands, and voters must inspect such steps as earlier releases do.
+	steps, _, err := ResolveOnHost(call.doc, call.parameters, find)
+	if err != nil {
+		steps, _, _ = voterResolver(call.doc, call.parameters, find).resolveWithLateChecks()
+	}
 	values, _ := call.doc.resolveValues(call.parameters, find)
 	checkValue, declaresCheck := values["Check"]
 	receivesCheck := declaresCheck && isTrue(asText(checkValue))

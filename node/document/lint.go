@@ -54,9 +54,7 @@ func (d *Document) lint() (all []Problem) {
 		if next := d.nextOrdinaryStep(i); next != nil && s.Inputs["onFailure"] == nil {
 			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
-		if script, sh := s.scriptInput(); script != "" {
-			d.lintScript(inputs.key(script), s.Inputs[script], sh, warn, advise)
-		}
+		d.lintShellInputs(s, warn, advise)
 	}
 	return all
 }

@@ -5,7 +5,7 @@ package document
 //
 // A string that is a single reference takes the value with its type, so "{{ Ports }}" can become a
 // list. Elsewhere, the value is inserted as text. That could inject commands into a script, or keys
-// into JSON text, so those inputs have their own rules: see resolvescript.go and maptext.go.
+// into JSON text, so those inputs have their own rules: see resolvescript.go, commands.go and maptext.go.
 
 import (
 	"cmp"
@@ -41,15 +41,17 @@ var (
 	storeReference = lazyregexp.New(`\{\{\s*(?:ssm|ssm-secure):[^{}]*(?:\}\})?`)
 )
 
-// scriptInput returns the input that a shell interprets, if any, and that shell.
-func (s *Step) scriptInput() (string, shell) {
-	switch actions.All[s.Action].Shell {
-	case actions.Bourne:
-		return "runCommand", bourne
-	case actions.PowerShell:
-		return "runCommand", powerShell
+// isScript reports whether an input is the step's script.
+func (s *Step) isScript(input string) bool {
+	return actions.All[s.Action].ShellInputs[input] == actions.Script
+}
+
+// scriptShell returns the shell that interprets the step's script.
+func (s *Step) scriptShell() shell {
+	if actions.All[s.Action].Shell == actions.PowerShell {
+		return powerShell
 	}
-	return "", shell{}
+	return bourne
 }
 
 // isTemplate reports whether a value refers to a parameter.
@@ -62,13 +64,30 @@ func isTemplate(v any) bool {
 // the steps with all references replaced, and the sorted environment variables ("NAME=value")
 // that their scripts read. Stored parameters come from find. Errors have kind Invalid and an
 // SSM code, and never include a value.
+//
+// Voters of all releases must get the same result, so Resolve pastes values into commands such as
+// the input validate. To run the steps, use ResolveOnHost.
 func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
-	values, err := d.resolveValues(parameters, find)
+	return voterResolver(d, parameters, find).resolve()
+}
+
+func voterResolver(d *Document, parameters map[string][]string, find Find) *resolver {
+	return &resolver{doc: d, given: parameters, find: find, env: map[string]string{}}
+}
+
+func hostResolver(d *Document, parameters map[string][]string, find Find) *resolver {
+	r := voterResolver(d, parameters, find)
+	r.quotes = true
+	return r
+}
+
+func (r *resolver) resolve() (_ []Step, _ []string, err error) {
+	d := r.doc
+	r.values, err = d.resolveValues(r.given, r.find)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	r := &resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}}
 	for name, p := range d.Parameters {
 		if p.Type == String && p.Interpolation != AsText {
 			r.export(name)
@@ -104,6 +123,9 @@ type resolver struct {
 	env    map[string]string
 
 	escapeJSON bool // set while substituting into the text of a JSON object
+
+	quotes bool // also keep those values from running as code that release 0.5.0 would run
+	quoted bool // there was such a value
 
 	findErr  error    // first lookup error in resolver.storedListElements
 	warnings []string // about the current step
@@ -167,12 +189,15 @@ func (r *resolver) resolveInput(s, out *Step, key string) (any, error) {
 		return nil, fmt.Errorf("step %s: %w", s.Name, err)
 	}
 
-	script, sh := s.scriptInput()
 	rendersTemplate := out.Parameters != nil // see attachSourceFiles
 	var err error
 	switch {
-	case script != "" && script == key:
-		v, err = r.resolveScript(s, v, sh)
+	case s.isScript(key):
+		v, err = r.resolveScript(s, v, s.scriptShell())
+	case r.quotes && s.isCommand(key):
+		v, err = r.resolveCommand(s, key, v)
+	case r.quotes && key == inputForEach:
+		v, err = r.resolveItems(s, v)
 	case s.takesSecret(key) && rendersTemplate && isTemplate(v):
 		v, err = r.templateText(asText(v))
 	case s.takesSecret(key):

@@ -29,13 +29,22 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 		lines = []any{v}
 	}
 
-	out := make([]any, len(lines))
+	// A pasted value that looks like a placeholder would be replaced with another value's variable.
 	marks := newMarks(lines)
+	imitatesMark := false
+	if r.quotes {
+		pasted := r.pastedLines(lines)
+		imitatesMark = strings.Contains(pasted, marks.prefix)
+		marks = newMarks([]any{pasted})
+	}
+
+	out := make([]any, len(lines))
 	for i, line := range lines {
 		out[i] = r.resolveScriptLine(line, marks)
 	}
 
 	if len(marks.names) > 0 {
+		r.quoted = r.quoted || imitatesMark
 		if err := r.insertVariables(s, out, marks, sh); err != nil {
 			return nil, err
 		}
@@ -44,6 +53,15 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 		return out[0], nil
 	}
 	return out, nil
+}
+
+// pastedLines returns the text of a script with every value pasted.
+func (r *resolver) pastedLines(lines []any) string {
+	texts := make([]string, len(lines))
+	for i, line := range lines {
+		texts[i] = r.resolveText(asText(line))
+	}
+	return strings.Join(texts, "\n")
 }
 
 // resolveScriptLine pastes the safe values into a line, and adds a placeholder to marks for each

@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 
+	"mvdan.cc/sh/v3/syntax"
+
 	"fleet/node/fleet"
 )
 
@@ -67,6 +69,9 @@ type marks struct {
 	// their meaning in a variable. shell.places sets it.
 	syntax []*regexp.Regexp
 
+	// owners has, for each placeholder in a word of a Bourne script, the node that contains that word.
+	owners map[int]syntax.Node
+
 	// shell.places sets these for the placeholders that can move from single to double quotes. quoted
 	// has their indexes, and requotes the edits, as pairs of old and new text. See quotes.go.
 	quoted   []int
@@ -88,7 +93,7 @@ const markPrefix = "Xmark"
 
 // newMarks chooses a placeholder prefix that does not occur in lines.
 func newMarks(lines []any) *marks {
-	m := &marks{prefix: markPrefix}
+	m := &marks{prefix: markPrefix, owners: map[int]syntax.Node{}}
 	containsPrefix := func(line any) bool {
 		text, _ := line.(string)
 		return strings.Contains(text, m.prefix)

@@ -122,6 +122,8 @@ func (m *marks) recordPlaces(places []string, node syntax.Node, above []syntax.N
 		m.each(n.Value, func(i int) {
 			places[i] = literalPlace(n, above, places[i])
 			m.syntax[i] = metacharacterPattern(above)
+			_, outside := enclosingWord(above)
+			m.owners[i] = outside[len(outside)-1]
 			if isEscapedIn(n.Value, m.mark(i)) {
 				places[i] = "after a backslash, where the shell does not expand variables"
 			}

@@ -2,7 +2,6 @@ package document
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -77,7 +76,9 @@ func TestNoScriptIsSlow(t *testing.T) {
 		script := "echo Xmark0x " + strings.Repeat(repeated, MaxContent/len(repeated))
 		for name, sh := range map[string]shell{"sh": bourne, "PowerShell": powerShell} {
 			took := testcheck.CPUTime(func() {
-				sh.places(script, &marks{prefix: "Xmark", names: []string{"p"}, syntax: make([]*regexp.Regexp, 1)})
+				m := newMarks(nil)
+				m.add("p")
+				sh.places(script, m)
 			})
 			if took > 5*time.Second {
 				t.Errorf("%s of %q took %v", name, repeated, took)

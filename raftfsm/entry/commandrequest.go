@@ -327,10 +327,11 @@ func (r *SendCommandV1) Permission() policy.Request {
 		need.Operation = policy.StartSession
 		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
-	if r.checksPackage() {
-		// fleet adds this marker itself, so the operator's role does not have to allow it.
+	if r.checksPackage() || r.needsQuoting() {
+		// fleet adds these markers itself, so the operator's role does not have to allow them.
 		need.Parameters = maps.Clone(r.Parameters)
 		delete(need.Parameters, policy.PackageCheckParameter)
+		delete(need.Parameters, policy.QuotingParameter)
 	}
 	return need
 }
@@ -338,6 +339,27 @@ func (r *SendCommandV1) Permission() policy.Request {
 func (r *SendCommandV1) checksPackage() bool {
 	_, marked := r.Parameters[policy.PackageCheckParameter]
 	return marked
+}
+
+func (r *SendCommandV1) needsQuoting() bool {
+	_, marked := r.Parameters[policy.QuotingParameter]
+	return marked
+}
+
+// NeedsQuotingLevel reports whether an encoded SendCommandV1 has policy.QuotingParameter, which voters
+// below TrustLevel treat as an ordinary parameter.
+func NeedsQuotingLevel(request []byte) bool {
+	var r SendCommandV1
+	return json.Unmarshal(request, &r) == nil && r.needsQuoting()
+}
+
+// PermissionAt is Permission for Apply. Below TrustLevel, the role must allow policy.QuotingParameter.
+func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
+	need := r.Permission()
+	if level < TrustLevel && r.needsQuoting() {
+		need.Parameters[policy.QuotingParameter] = r.Parameters[policy.QuotingParameter]
+	}
+	return need
 }
 
 // NeedsPackageCheckLevel reports whether an encoded SendCommandV1 has policy.PackageCheckParameter.

@@ -126,6 +126,13 @@ func (r *run) bindDocument(b *bound) (err error) {
 		}
 	}
 
+	if r.Features() >= entry.TrustLevel {
+		req.Parameters, err = document.MarkQuoting(b.document, req.Parameters)
+		if err != nil {
+			return window.InField("Parameters", err)
+		}
+	}
+
 	r.markDryRun(b)
 	return nil
 }

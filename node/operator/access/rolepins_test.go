@@ -39,6 +39,12 @@ var pinDocuments = testDocuments{
 	"stored":   oneStep("", "aws:runShellScript", "runCommand: ['echo {{ssm:/web/a}} {{ssm:/db/b:2}}']"),
 	"pattern":  oneStep("A: {type: String, allowedPattern: '[a-z]+'}, B: {type: String, allowedPattern: '.*'}", "aws:runShellScript", "runCommand: ['echo {{ A }} $SSM_B']"),
 	"loop":     oneStep("", "aws:runDocument", "documentType: SSMDocument, documentPath: loop"),
+	"job":      oneStep("V: {type: String}", "fleet:cron", "name: a, schedule: '@daily', command: 'echo {{ V }}'"),
+	"jobs":     oneStep("V: {type: MapList}", "fleet:cron", "schedule: '@daily', command: date, forEach: '{{ V }}'"),
+	"names":    oneStep("V: {type: StringList}", "fleet:cron", "schedule: '@daily', command: date, forEach: '{{ V }}'"),
+	"item":     oneStep("V: {type: String}", "fleet:cron", "schedule: '@daily', forEach: [{name: a, command: '{{ V }}'}]"),
+	"checked":  oneStep("V: {type: String}", "fleet:line", "path: /f, line: a, health: [date, '{{ V }}']"),
+	"wrapper":  oneStep("V: {type: String}", "aws:runDocument", "documentType: SSMDocument, documentPath: checked, documentParameters: {V: 'echo {{ V }}'}"),
 }
 
 func pin(rule string, o PinOptions) (*fleet.AccessRole, []fleet.Warning, error) {
@@ -95,6 +101,14 @@ func TestPinWarnings(t *testing.T) {
 		"Documents: AWS-RunPatchBaseline, Accounts: app":        "fail for any account but root",
 		"Documents: AWS-GatherSoftwareInventory, Accounts: app": "inventory as root",
 		"Accounts: root":                                        "any value of commands",
+
+		"Documents: job":        "any value of V to a script\n",
+		"Documents: jobs":       "allows any command in V",
+		"Documents: names":      "",
+		"Documents: item":       "allows any command in V",
+		"Documents: checked":    "allows any command in V",
+		"Documents: wrapper":    "allows any command in V",
+		"Documents: Fleet-File": "allows any command in Validate",
 
 		"Documents: AWS-InstallApplication":                                                 "downloads or runs from any value of parameters",
 		"Documents: AWS-InstallPowerShellModule":                                            "any value of commands",

@@ -51,7 +51,11 @@ func (p *pinning) review(u *uses) {
 	// arbitrary scripts is the purpose of such a rule.
 	scriptsIntended := !allowsRoot(p.rule) && slices.Contains(scriptDocuments, name)
 	if len(u.scripts) > 0 && !scriptsIntended {
-		p.warn(restrict, "%s passes any value of %s to a script", name, joinKeys(u.scripts))
+		asCode := ""
+		if len(u.commands) > 0 {
+			asCode = ", and allows any command in " + joinKeys(u.commands)
+		}
+		p.warn(restrict, "%s passes any value of %s to a script%s", name, joinKeys(u.scripts), asCode)
 	}
 	if len(u.sources) > 0 {
 		p.warn(restrict, "%s takes what it downloads or runs from any value of %s", name, joinKeys(u.sources))

@@ -43,6 +43,7 @@ type uses struct {
 	actions   map[string]bool
 	stored    map[string]bool // names in {{ssm:NAME}}
 	scripts   map[string]bool // unrestricted parameters that reach a script
+	commands  map[string]bool // those of them that run as code
 	sources   map[string]bool // unrestricted parameters that choose what is downloaded or run
 	outside   bool            // a step takes unverified content from outside the fleet
 	canReboot bool            // a script step treats exit code 194 as a reboot request
@@ -60,6 +61,7 @@ func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]str
 		actions:  map[string]bool{},
 		stored:   map[string]bool{},
 		scripts:  map[string]bool{},
+		commands: map[string]bool{},
 		sources:  map[string]bool{},
 	}
 
@@ -147,6 +149,12 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 		u.actions[s.Action] = true
 		s.Inputs, _ = mapStrings(s.Inputs, u.extractStoredReferences).(map[string]any)
 
+		collectUnrestricted(u.scripts, values, s.ShellCode()...)
+		for _, name := range d.CodeParameters(&s) {
+			collectMarkers(u.scripts, strings.Join(values[name], " "))
+			collectMarkers(u.commands, strings.Join(values[name], " "))
+		}
+
 		switch s.Action {
 		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
 			if err := u.followVariants(s, values, depth); err != nil {
@@ -163,12 +171,8 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 	return nil
 }
 
-// recordPatchStep records the unrestricted parameters that reach the hook scripts of a patch step,
-// or that choose what it installs.
+// recordPatchStep records the unrestricted parameters that choose what a patch step installs.
 func (u *uses) recordPatchStep(s *document.Step, values map[string][]string) {
-	for _, hook := range []string{"before", "after", "health"} {
-		collectUnrestricted(u.scripts, values, s.Inputs[hook])
-	}
 	for _, source := range []string{"installOverrideList", "baselineOverride", "like", "via", "undo"} {
 		collectUnrestricted(u.sources, values, s.Inputs[source])
 	}
@@ -181,14 +185,14 @@ func (u *uses) recordScript(s *document.Step, values map[string][]string) {
 	if script != nil && honorsRebootRequest {
 		u.canReboot = true
 	}
-	collectUnrestricted(u.scripts, values, script, s.Inputs["environment"], s.Inputs["workingDirectory"])
+	collectUnrestricted(u.scripts, values, s.Inputs["environment"], s.Inputs["workingDirectory"])
 }
 
 // recordInstaller records what a step that installs an MSI file or a PowerShell module uses.
 func (u *uses) recordInstaller(s *document.Step, values map[string][]string) {
 	// The parameters of msiexec can name transforms and patches, which contain code too.
 	collectUnrestricted(u.sources, values, s.Inputs["source"], s.Inputs["sourceHash"], s.Inputs["parameters"])
-	collectUnrestricted(u.scripts, values, s.Inputs["runCommand"], s.Inputs["workingDirectory"])
+	collectUnrestricted(u.scripts, values, s.Inputs["workingDirectory"])
 
 	// The content is unverified if any choice of values results in a source without a hash.
 	source, _ := s.Inputs["source"].(string)

@@ -24,9 +24,18 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 		return nil, err
 	}
 
+	content, d, err := boundDocument(store, req)
+	if err != nil {
+		return nil, err
+	}
+	req.Parameters, err = document.MarkQuoting(d, req.Parameters)
+	if err != nil {
+		return nil, err
+	}
+
 	// Unless the document is built in, it is the first use.
 	if !definition.BuiltIn(req.DocumentName) && unstored(req.Uses[0]) {
-		if err := wrapInRunDocument(store, req); err != nil {
+		if err := wrapInRunDocument(req, content, d); err != nil {
 			return nil, err
 		}
 	}
@@ -40,20 +49,26 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 	return &Command{request: *req}, nil
 }
 
+// boundDocument returns the document of a bound request, as text and parsed.
+func boundDocument(store commandbuild.Store, req *ssm.SendCommandRequest) ([]byte, *document.Document, error) {
+	content, _, isBuiltIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	if !isBuiltIn {
+		v, err := store.Find(documentType, req.DocumentName+":"+req.DocumentVersion)
+		if err != nil {
+			return nil, nil, err
+		}
+		content = v.Bytes()
+	}
+	d, err := document.Parse(content)
+	return content, d, err
+}
+
 // wrapInRunDocument makes a bound request run its document through AWS-RunDocument, because only a
 // nested document can be carried.
-func wrapInRunDocument(store commandbuild.Store, req *ssm.SendCommandRequest) error {
+func wrapInRunDocument(req *ssm.SendCommandRequest, content []byte, d *document.Document) error {
 	const runner = "AWS-RunDocument"
 
 	reference := req.DocumentName + ":" + req.DocumentVersion
-	v, err := store.Find(documentType, reference)
-	if err != nil {
-		return err
-	}
-	d, err := document.Parse(v.Bytes())
-	if err != nil {
-		return err
-	}
 	own, carried, err := document.ForNesting(d, req.Parameters)
 	if err != nil {
 		return err
@@ -68,14 +83,14 @@ func wrapInRunDocument(store commandbuild.Store, req *ssm.SendCommandRequest) er
 	}
 
 	req.Parameters = carried
-	req.Parameters[document.Documents] = append(carried[document.Documents], reference+"\n"+string(v.Bytes()))
+	req.Parameters[document.Documents] = append(carried[document.Documents], reference+"\n"+string(content))
 	req.Parameters["sourceType"] = []string{"SSMDocument"}
 	req.Parameters["sourceInfo"] = []string{string(sourceJSON)}
 	req.Parameters["documentParameters"] = []string{string(ownJSON)}
 
-	content, _, _ := document.Builtin(runner) // it is embedded
+	runnerContent, _, _ := document.Builtin(runner) // it is embedded
 	req.DocumentName = runner
 	req.DocumentVersion = ""
-	req.DocumentHash = fleet.Sum(content).String()
+	req.DocumentHash = fleet.Sum(runnerContent).String()
 	return nil
 }

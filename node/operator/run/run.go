@@ -131,6 +131,10 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	}
 
 	c.parsed = d
+	c.request.Parameters, err = document.MarkQuoting(d, c.request.Parameters)
+	if err != nil {
+		return nil, err
+	}
 	c.request.Parameters = document.MarkPackageCheck(d, c.request.Parameters)
 	return document.Warnings(d, c.request.Parameters), nil
 }

@@ -13,7 +13,8 @@ type Descriptor struct {
 	Required    string              // if set, parsing requires this input and checks the others against Inputs
 	Choices     map[string][]string // allowed values by input, case-insensitive
 	Secret      string              // the input that can contain secrets
-	Shell       string              // Bourne or PowerShell, if the input runCommand is a script
+	Shell       string              // Bourne or PowerShell, if one of ShellInputs is a Script
+	ShellInputs map[string]ShellUse // all inputs that a shell runs; substitution, lint and role reviews rely on this
 	Resource    bool                // the action also accepts the inputs check and timeoutSeconds, and lint reports unknown inputs
 	Late        bool                // a Resource that is newer than feature level 6, and so has no rules in code that voters replay
 	AcceptsData bool                // untrusted values can set its inputs; implied by Resource, unless it is Late
@@ -28,6 +29,22 @@ type Descriptor struct {
 
 // Values of Descriptor.Shell.
 const Bourne, PowerShell = "sh", "powershell"
+
+// ShellUse is how an action runs an input in a shell.
+type ShellUse int
+
+// Values of ShellUse.
+const (
+	Script          ShellUse = iota + 1 // in Descriptor.Shell, with the document's parameters in its environment
+	Command                             // in sh, without those variables
+	PortableCommand                     // like Command, but in PowerShell on Windows
+)
+
+var (
+	runsScript  = map[string]ShellUse{"runCommand": Script}
+	checksFiles = map[string]ShellUse{"validate": Command, "verify": Command, "health": Command}
+	runsHooks   = map[string]ShellUse{"before": PortableCommand, "after": PortableCommand, "health": PortableCommand}
+)
 
 // Support is the status of an action on a platform. docs/reference/platforms.md has the table for users.
 type Support int
@@ -82,19 +99,19 @@ func (d Descriptor) ChangesFiles() bool { return slices.Contains(d.Inputs, "relo
 // All has the descriptor of every action by name. It is read-only.
 var All = map[string]Descriptor{
 	"aws:runShellScript": {
-		Inputs: scriptInputs, Required: "runCommand", Shell: Bourne,
+		Inputs: scriptInputs, Required: "runCommand", Shell: Bourne, ShellInputs: runsScript,
 		Change: "scripts", Windows: Skipped, MacOS: NeverRun,
 	},
 	"aws:runPowerShellScript": {
-		Inputs: scriptInputs, Required: "runCommand", Shell: PowerShell,
+		Inputs: scriptInputs, Required: "runCommand", Shell: PowerShell, ShellInputs: runsScript,
 		Change: "scripts", Windows: NeverRun, MacOS: NeverRun,
 	},
 	"fleet:runScript": {
-		Inputs: append([]string{"environment", "shell"}, scriptInputs...), Shell: Bourne,
+		Inputs: append([]string{"environment", "shell"}, scriptInputs...), Shell: Bourne, ShellInputs: runsScript,
 		Change: "scripts", Windows: NeverRun, MacOS: NeverRun,
 	},
 	"fleet:runDownloadedScript": {
-		Inputs: scriptInputs, Shell: Bourne, SSMName: "aws:runShellScript",
+		Inputs: scriptInputs, Shell: Bourne, ShellInputs: runsScript, SSMName: "aws:runShellScript",
 		Change: "scripts", Windows: NeverRun, MacOS: NeverRun,
 	},
 	"fleet:downloadScripts":   {SSMName: "aws:downloadContent", Change: "downloads", Windows: Tested, MacOS: NeverRun},
@@ -118,20 +135,20 @@ var All = map[string]Descriptor{
 		Change:  "services", Windows: Tested, MacOS: NeverRun,
 	},
 	"fleet:file": {
-		Resource: true, Inputs: fileInputs("state", "content", "source", "target"),
+		Resource: true, ShellInputs: checksFiles, Inputs: fileInputs("state", "content", "source", "target"),
 		Choices: map[string][]string{"check": Flag, "state": {"present", "file", "directory", "link", "absent"}, "guard": Flag},
 		Secret:  "content", Change: "files", Windows: Tested, MacOS: NeverRun,
 	},
 	"fleet:line": {
-		Resource: true, Inputs: fileInputs("state", "line", "regexp", "insertAfter", "insertBefore", "create"),
+		Resource: true, ShellInputs: checksFiles, Inputs: fileInputs("state", "line", "regexp", "insertAfter", "insertBefore", "create"),
 		Choices: editChoices, Secret: "line",
 	},
 	"fleet:block": {
-		Resource: true, Inputs: fileInputs("state", "block", "source", "marker", "insertAfter", "insertBefore", "create"),
+		Resource: true, ShellInputs: checksFiles, Inputs: fileInputs("state", "block", "source", "marker", "insertAfter", "insertBefore", "create"),
 		Choices: editChoices, Secret: "block",
 	},
 	"fleet:tree": {
-		Resource: true, Inputs: fileInputs("source", "directoryMode", "purge", "keep"),
+		Resource: true, ShellInputs: checksFiles, Inputs: fileInputs("source", "directoryMode", "purge", "keep"),
 		Choices: map[string][]string{"check": Flag, "purge": Flag, "template": Flag, "diff": Flag, "guard": Flag},
 	},
 	"fleet:user": {
@@ -152,6 +169,7 @@ var All = map[string]Descriptor{
 	},
 	"fleet:cron": {
 		Resource: true, Late: true, Inputs: []string{"name", "state", "schedule", "command", "user", "environment"},
+		ShellInputs: map[string]ShellUse{"command": Command},
 	},
 	"fleet:port": {
 		Resource: true, Inputs: []string{"port", "protocol", "state", "source", "backend"},
@@ -174,9 +192,9 @@ var All = map[string]Descriptor{
 	"aws:configurePackage":   {RootOnly: true, Change: "software packages", Windows: Tested, MacOS: NeverRun},
 	"aws:softwareInventory":  {Windows: Tested, MacOS: NeverRun},
 	"fleet:customInventory":  {AcceptsData: true, RootOnly: true, Windows: NeverRun, MacOS: NeverRun},
-	"fleet:patch":            {RootOnly: true, Change: "patching", Windows: NeverRun, MacOS: NeverRun},
-	"fleet:patchV2":          {RootOnly: true},
-	"fleet:patchV3":          {RootOnly: true},
+	"fleet:patch":            {RootOnly: true, ShellInputs: runsHooks, Change: "patching", Windows: NeverRun, MacOS: NeverRun},
+	"fleet:patchV2":          {RootOnly: true, ShellInputs: runsHooks},
+	"fleet:patchV3":          {RootOnly: true, ShellInputs: runsHooks},
 	"fleet:upgrade":          {RootOnly: true, Change: "upgrades", Windows: Tested, MacOS: NeverRun},
 	"fleet:copy":             {RootOnly: true, Change: "file copies", Windows: Tested, MacOS: NeverRun},
 	"fleet:copyV2":           {RootOnly: true, Change: "file copies with --delete", Windows: NeverRun, MacOS: NeverRun},
@@ -191,7 +209,10 @@ var All = map[string]Descriptor{
 
 	"aws:applications": {WindowsOnly: true, RootOnly: true, Change: "MSI files", Windows: Tested},
 	"aws:cloudWatch":   {Placeholder: true},
-	"aws:psModule":     {WindowsOnly: true, RootOnly: true, Shell: PowerShell, Change: "PowerShell modules", Windows: NeverRun},
+	"aws:psModule": {
+		WindowsOnly: true, RootOnly: true, Shell: PowerShell, ShellInputs: runsScript,
+		Change: "PowerShell modules", Windows: NeverRun,
+	},
 
 	// Hosts skip these. AWS-UpdateSSMAgent uses the second, which release 0.3.0 skips too, except on Windows.
 	"aws:updateSsmAgent": {Windows: NeverRun, MacOS: NeverRun},

@@ -30,6 +30,10 @@ const (
 // decision. From feature level 7, it is instead removed from a Request before the check.
 const PackageCheckParameter = "FleetPackageCheckNeedsUpgrade"
 
+// QuotingParameter marks a command with a value that older hosts would run as shell code. It is
+// treated like PackageCheckParameter, from feature level 8.
+const QuotingParameter = "FleetQuotingNeedsUpgrade"
+
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
 
