@@ -35,6 +35,9 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 	size := 0
 	for _, selector := range selectors {
 		group := groupOf(hosts, selector)
+		if v.Features() >= entry.TrustLevel {
+			group = group.WithOnlyIPs()
+		}
 		size += len(wire.MustMarshal(&group))
 		if size > association.MaxGroups {
 			return nil, fleet.Errorf(fleet.TooLarge, "the names and addresses of the hosts that its templates list exceed %d KiB",

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/hosttemplate"
 )
 
 func TestTemplates(t *testing.T) {
@@ -18,6 +20,22 @@ func TestTemplates(t *testing.T) {
 	r.fails("was not stored", "file path: @/t, source: src/missing")
 	r.fails("only one", "file path: @/t, source: src/t, content: x")
 	r.fails("use the action fleet:tree", "file path: @/t, source: src")
+}
+
+// A host that calls itself "all" gets no access from an allow list. The others keep theirs.
+func TestKeywordAddressIsReported(t *testing.T) {
+	r := newSiteRig(t, "")
+	r.groups = []hosttemplate.Group{{
+		Selector: hosttemplate.Selector{"app"},
+		Members:  []hosttemplate.Member{{Name: "app1", Address: "10.0.0.1"}, {Name: "app2", Address: "all"}},
+	}}
+
+	got := r.succeeds(`file path: @/f, template: true, content: '{{ range hosts "app" }}allow {{ .Address }};{{ end }}'`)
+
+	r.want("etc/f", "-rw-r--r-- 0:0 allow 10.0.0.1;allow 192.0.2.0;")
+	if want := "warning: app2 is listed as 192.0.2.0"; !strings.Contains(got.stderr, want) {
+		t.Errorf("the step printed %q, want %q", got.stderr, want)
+	}
 }
 
 // The template uses the secret, so its placeholder alone is no evidence of an imitation.

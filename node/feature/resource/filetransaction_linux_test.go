@@ -16,6 +16,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/resource/files"
 	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/paramstore"
@@ -27,6 +28,7 @@ type siteRig struct {
 	fileRig
 	parameters      map[string][]string
 	plainParameters map[string]string // stored, by name
+	groups          []hosttemplate.Group
 }
 
 func newSiteRig(t *testing.T, before string) *siteRig {
@@ -65,10 +67,11 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 	r.must(err)
 	d, err := document.Parse(whole)
 	r.must(err)
-	resolved, _, err := document.Resolve(d, r.parameters, func(_, name string) ([]byte, error) { return []byte(document.SecretMark(name, 1)), nil })
+	resolved, _, err := document.ResolveOnHost(d, r.parameters, func(_, name string) ([]byte, error) { return []byte(document.SecretMark(name, 1)), nil })
 	r.must(err)
 	plugins := r.part().WithValues(files.Values{
 		Record: func(context.Context, bool) (*rpc.OwnRecord, error) { return &rpc.OwnRecord{Name: "web1"}, nil },
+		Groups: func(context.Context, fleet.CommandID) ([]hosttemplate.Group, error) { return r.groups, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
 			if value, plain := r.plainParameters[name]; plain {
 				return &paramstore.Version{Name: name, Version: 1, Content: value}, nil

@@ -130,11 +130,11 @@ func (rec *Reconciler) adopt(list, held *association.List) {
 		writeErr = errors.Join(writeErr, os.Remove(filepath.Join(rec.files.dir, listFile)))
 	}
 
-	groups := rec.files.fingerprints(list)
+	groups := rec.files.listedHosts(list)
 	rec.mu.Lock()
 	clear(rec.confirmed)
 	rec.setListLocked(list)
-	rec.groups = groups
+	rec.followListingsLocked(groups)
 	keep := rec.forgetLocked(held)
 	rec.mu.Unlock()
 

@@ -51,7 +51,7 @@ type situation struct {
 	timetable timetable
 	record    *record // may be nil
 	boot      string
-	groups    string // the fingerprint of the hosts that the job lists
+	listing   listing // the hosts that the job lists
 	now       time.Time
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
@@ -117,7 +117,7 @@ func (s *situation) awaitsRecheck() bool {
 func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) {
 	rebooted := own.Boot != s.boot
 	ranOtherRevision := last != nil && last.Revision != s.Revision
-	listedHostsChanged := s.groups != "" && s.groups != own.Groups
+	listedHostsChanged := s.listing.fingerprint != "" && s.listing.fingerprint != own.Groups
 
 	switch {
 	case s.Schedule.Expression == fleet.ScheduleBoot && rebooted:
@@ -127,7 +127,7 @@ func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) 
 	case s.Schedule.Recurs() && ranOtherRevision:
 		return s.now, "the host is undoing a change that was not activated"
 	case s.Schedule.Recurs() && listedHostsChanged:
-		return s.now, "the hosts that its templates list have changed"
+		return s.afterListChange(own), "the hosts that its templates list have changed"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
 		return s.afterClockChange(own), ""
 	}
@@ -152,6 +152,19 @@ func (s *situation) planAfter(own *run) (next time.Time, unknown string) {
 		unknown = "a scheduled run is overdue"
 	}
 	return next, unknown
+}
+
+// afterListChange returns when to run with the hosts that the job lists now; see moves.go.
+func (s *situation) afterListChange(own *run) time.Time {
+	if !s.listing.damped || s.inFuture(own) {
+		return s.now
+	}
+
+	afterPause := own.endTime().Add(movePause)
+	if scheduled, _ := s.planAfter(own); !scheduled.IsZero() && scheduled.Before(afterPause) {
+		return scheduled
+	}
+	return afterPause
 }
 
 // inFuture reports whether the clock was set back after a run.
@@ -249,7 +262,7 @@ func (rec *Reconciler) situationLocked(a *association.Assignment) *situation {
 		timetable:  rec.timetables[a.Name],
 		record:     rec.records[a.Name],
 		boot:       rec.boot,
-		groups:     rec.groups[a.Name],
+		listing:    rec.listings[a.Name],
 		now:        rec.host.Now().Round(0), // compare by the wall clock only
 		confirmed:  rec.confirmedAtLocked(),
 	}

@@ -21,7 +21,6 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/association"
 	"fleet/raftfsm/state"
 )
 
@@ -133,15 +132,4 @@ func fingerprint(groups []hosttemplate.Group) string {
 		return ""
 	}
 	return fleet.Sum(wire.MustMarshal(groups)).String()
-}
-
-// fingerprints returns the fingerprint of each job in a list, by association.
-func (f files) fingerprints(list *association.List) map[string]string {
-	all := map[string]string{}
-	for _, a := range list.Assignments {
-		if job, err := f.job(a.Job); err == nil { // otherwise its run reports the error
-			all[a.Name] = fingerprint(job.Groups)
-		}
-	}
-	return all
 }

@@ -95,7 +95,7 @@ func (rec *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began t
 			AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version},
 			Revision:       a.Revision,
 			Job:            a.Job,
-			Groups:         rec.groups[a.Name],
+			Groups:         rec.startListingLocked(a.Name),
 		}
 		rec.startLocked(ctx, wg, a.Name, r, newRun)
 	}

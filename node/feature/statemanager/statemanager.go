@@ -87,7 +87,7 @@ type Reconciler struct {
 	timetables map[string]timetable
 	records    map[string]*record   // by association, its recent runs
 	busy       map[string]*activity // by association, its run in progress
-	groups     map[string]string    // by association, the fingerprint of the hosts that its job lists
+	listings   map[string]listing   // by association, the hosts that its job lists
 	turn       string               // the association that may run its hooks; see drainturn.go
 	waiting    []string             // due associations, in the order in which they start
 	reported   []inventoryspec.Association
@@ -152,7 +152,7 @@ func (rec *Reconciler) loadStoredState() {
 	}
 
 	rec.setListLocked(list)
-	rec.groups = rec.files.fingerprints(list)
+	rec.followListingsLocked(rec.files.listedHosts(list))
 }
 
 // handleInterruptedRun handles a run that was in progress when the agent last stopped.

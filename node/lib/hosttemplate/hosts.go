@@ -30,7 +30,7 @@ type Group struct {
 // Member is a host in a Group.
 type Member struct {
 	Name    string `msgpack:"n"`
-	Address string `msgpack:"a"` // an IP address or DNS name, without a port
+	Address string `msgpack:"a"` // without a port; see WithOnlyIPs
 }
 
 var errSelector = errors.New(`hosts takes one or more labels in quotes, such as "role=app" "env=prod,staging"`)
@@ -113,7 +113,7 @@ func (v *values) hosts(selector ...string) (_ []Member, err error) {
 
 	for _, group := range v.groups {
 		if slices.Equal(group.Selector, selector) {
-			return group.Members, nil
+			return group.WithOnlyIPs().Members, nil // voters do that only from feature level 8
 		}
 	}
 	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document and feature level 7", selector)

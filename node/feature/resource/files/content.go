@@ -181,8 +181,21 @@ func (h *templateHost) Inventory(ctx context.Context, table string) ([]map[strin
 	return h.file.tx.actions.Values.Table(ctx, table)
 }
 
+// Groups returns the hosts that the template lists, and warns of those whose address it does not get.
 func (h *templateHost) Groups(ctx context.Context) ([]hosttemplate.Group, error) {
-	return h.file.tx.actions.Values.Groups(ctx, h.file.step.Command)
+	groups, err := h.file.tx.actions.Values.Groups(ctx, h.file.step.Command)
+
+	warned := map[string]bool{}
+	for _, group := range groups {
+		for _, m := range group.WithOnlyIPs().Members {
+			if m.Address == hosttemplate.NoAddress && !warned[m.Name] {
+				warned[m.Name] = true
+				fmt.Fprintf(h.file.step.Stderr, "warning: %s is listed as %s, because it has announced an invalid address; check whether it is compromised\n",
+					m.Name, hosttemplate.NoAddress)
+			}
+		}
+	}
+	return groups, err
 }
 
 // Parameter returns the value of NAME or NAME:SELECTOR. For a secret, it returns a placeholder
