@@ -139,7 +139,7 @@ var featureRules = []featureRule{
 	{
 		pattern: `secret-files/` + digestName,
 		check:   checkNotZeroed,
-		outcome: "checks of other files may print its secrets until its file step runs again",
+		outcome: "diffs and the output of file checks are hidden until its file step runs again",
 	},
 	{
 		pattern: `loaded-files/` + digestName,

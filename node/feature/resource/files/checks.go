@@ -158,7 +158,7 @@ func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
 		if dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
 			return errors.New(tx.mask(ctx, strings.TrimSpace(line)))
 		}
-		fmt.Fprint(s.step.Stderr, tx.mask(ctx, line))
+		fmt.Fprintln(s.step.Stderr, tx.mask(ctx, strings.TrimSuffix(line, "\n")))
 	}
 	return nil
 }

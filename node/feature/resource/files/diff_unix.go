@@ -80,7 +80,7 @@ func (s *fileStep) printDiff(e *safefile.Entry, next []byte, own content) {
 // isPublic reports whether every user can read an entry, and it has no known secret.
 func (s *fileStep) isPublic(e *safefile.Entry, text []byte) bool {
 	_, err := os.Stat(s.secretMarker(e.Path)) // it exists if fleet has ever written a secret there
-	neverHadSecret := errors.Is(err, fs.ErrNotExist)
+	neverHadSecret := errors.Is(err, fs.ErrNotExist) && s.unusableRecord() == ""
 	worldReadable := !e.Hidden && e.Stat.Mode&unix.S_IROTH != 0
 	return neverHadSecret && worldReadable && !bytes.Contains(text, []byte("PRIVATE KEY"))
 }

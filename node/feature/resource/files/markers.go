@@ -4,6 +4,8 @@ package files
 
 import (
 	"encoding/json"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,23 +34,54 @@ type secretPlaces struct {
 // maskedSecret matches what stands for one line of a secret in content.masked.
 var maskedSecret = lazyregexp.New(`\(secret [\w./-]+\)`)
 
+// anySecretLine is an element of secretPlaces.Lines with which every line of the file counts as a secret.
+const anySecretLine = "(secret unknown)"
+
 func (s *fileStep) secretMarker(path string) string {
-	return filepath.Join(s.step.Host.File(secretsDir), fleet.Sum([]byte(path)).String())
+	return filepath.Join(s.step.Host.File(secretsDir), markerName(path))
 }
 
-// readMarker returns no places if the marker is missing or empty, as those of 0.4.0 are.
+func markerName(path string) string { return fleet.Sum([]byte(path)).String() }
+
+// readMarker returns no places, and so no Path, if the marker is missing, damaged or empty, as those
+// of 0.4.0 are.
 func readMarker(marker string) (places secretPlaces) {
 	text, err := bounded.ReadFile(marker, maxSavedFile)
-	if err != nil || json.Unmarshal(text, &places) != nil {
+	if err != nil || json.Unmarshal(text, &places) != nil || markerName(places.Path) != filepath.Base(marker) {
 		return secretPlaces{}
 	}
 	return places
+}
+
+// unusableRecord returns the path of a marker, or of their directory, that does not tell where its
+// secrets are. Any output can then contain them. It returns "" if all markers are usable.
+func (s *fileStep) unusableRecord() string {
+	dir := s.step.Host.File(secretsDir)
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return dir
+	}
+
+	for _, entry := range entries {
+		if _, err := fleet.ParseDigest(entry.Name()); err != nil {
+			continue // a temporary file
+		}
+		if marker := filepath.Join(dir, entry.Name()); readMarker(marker).Path == "" {
+			return marker
+		}
+	}
+	return ""
 }
 
 // markSecret adds the lines of c that have a secret to the marker of a path.
 func (s *fileStep) markSecret(path string, c content) error {
 	marker := s.secretMarker(path)
 	places := readMarker(marker)
+
+	// A damaged marker may have had the lines of other steps.
+	if info, err := os.Stat(marker); err == nil && info.Size() > 0 && places.Path == "" {
+		places.Lines = []string{anySecretLine}
+	}
 
 	var own []string
 	upToDate := places.Path == path

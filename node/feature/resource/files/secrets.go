@@ -28,8 +28,13 @@ const minWrittenSecret = 4
 // minFoldedWord is the length below which a word would match part of a key by chance, if case is ignored.
 const minFoldedWord = 6
 
-// mask hides secrets in a program's output: first their whole lines, and then single words.
+// mask hides secrets in a program's output: first their whole lines, and then single words. If it cannot
+// know all secrets, it hides the whole output.
 func (tx *transaction) mask(ctx context.Context, output string) string {
+	if record := tx.steps[0].unusableRecord(); record != "" && output != "" {
+		return "its output is hidden until the steps that write secrets to files run again and rebuild " + record
+	}
+
 	all := slices.Concat(tx.documentSecrets(ctx), tx.otherSecretFiles(output))
 	secrets := strings.Join(all, "\n")
 	lines := strings.Split(secrets, "\n") // one secret can have several lines
