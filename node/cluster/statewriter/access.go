@@ -179,6 +179,20 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 	return nil
 }
 
+// checkQuoting denies a role holder's command with a value that older hosts would run as code, unless it
+// has the marker that makes them reject it. Other operators can run any code, so their older clients,
+// which add no marker, keep working.
+func (c *Control) checkQuoting(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
+	by, err := c.signer(proof)
+	if err != nil {
+		return err
+	}
+	if !by.Limited() {
+		return nil
+	}
+	return document.RequireQuotingMarker(doc, req.Parameters)
+}
+
 // finalCheck returns a function that runs checkEligibleTargets for a command, or nil if none is needed.
 //
 // The function must see the same state as Apply will. Otherwise a concurrent change of labels could

@@ -7,6 +7,9 @@ package statewriter
 import (
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -106,6 +109,13 @@ var definitionChecks = map[string]leaderCheck{
 			return put("ada", fleet.ProviderType, "corp",
 				`{"OIDC":{"Issuer":"https://id.example.com","ClientID":"fleet"},"Groups":[{"Group":"ops","Roles":["absent"]}]}`)
 		}, fleet.NotFound, "absent",
+	},
+	"checkConsole: a console that is no operator": {
+		func(*leader) request {
+			return put("ada", fleet.ProviderType, "corp",
+				`{"LDAP":{"Servers":["ldaps://ldap.example.com"],"BaseDN":"dc=example","Consoles":["portal"],
+				"ConsoleURL":"https://fleet.example.com"},"Groups":[{"Group":"ops","Roles":["pat"]}]}`)
+		}, fleet.NotFound, "portal",
 	},
 	"checkWindow: a host outside the owner's roles": {
 		func(*leader) request {
@@ -210,13 +220,15 @@ var requestChecks = map[string]leaderCheck{
 		func(l *leader) request {
 			const content = `{"schemaVersion":"2.2","mainSteps":[{"action":"fleet:file","name":"f",
 				"inputs":{"path":"/f","template":true,"content":"{{ param \"/billing/password\" }}"}}]}`
-			l.mustSend(put("pat", entry.DocumentType, "web-leak", content))
-
-			command := commandOn("web1", "web-leak", []byte(content))
-			command.DocumentVersion = "1"
-			command.Uses = []entry.UseV1{{Type: entry.DocumentType, Name: "web-leak", Version: 1, SHA256: command.DocumentHash}}
-			return call("pat", ops.SendCommand.Name, command)
+			return l.sendStored(content, nil)
 		}, fleet.Denied, "/billing/password",
+	},
+	"checkQuoting: a value that an older host would run as code": {
+		func(l *leader) request {
+			const content = `{"schemaVersion":"2.2","parameters":{"V":{"type":"String"}},"mainSteps":[{"action":"fleet:cron","name":"j",
+				"inputs":{"name":"j","schedule":"@daily","command":"echo {{ V }}"}}]}`
+			return l.sendStored(content, map[string][]string{"V": {"a; reboot"}})
+		}, fleet.Invalid, "would run as code",
 	},
 	"checkEligibleTargets: a command for a host that stores the log": {
 		func(l *leader) request {
@@ -276,6 +288,18 @@ func commandOn(host, documentName string, content []byte) entry.SendCommandV1 {
 		DocumentName: documentName, DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
 		InstanceIds: []string{string(idOf(host))},
 	}
+}
+
+// sendStored stores a document, and returns pat's request to run it on web1.
+func (l *leader) sendStored(content string, parameters map[string][]string) request {
+	const name = "web-own"
+	l.mustSend(put("pat", entry.DocumentType, name, content))
+
+	command := commandOn("web1", name, []byte(content))
+	command.DocumentVersion = "1"
+	command.Uses = []entry.UseV1{{Type: entry.DocumentType, Name: name, Version: 1, SHA256: command.DocumentHash}}
+	command.Parameters = parameters
+	return call("pat", ops.SendCommand.Name, command)
 }
 
 // sendBuiltin sends the newest version of a built-in document.
@@ -424,4 +448,38 @@ func (l *leader) uncheckedEntry(s signed) entry.Body {
 		return &entry.SendCommand{Authority: withID, Document: content, Version: version, ExecutionSeconds: 60}
 	}
 	return &entry.Define{Authority: authority, Type: s.typ, Contents: s.contents}
+}
+
+// untabledChecks lists the functions that are named like checks, but have no row in the tables above.
+var untabledChecks = map[string][]string{
+	"they only call other checks":                  {"checkAgainstState", "checkItemRemoval", "checkChange", "checkParts"},
+	"they concern the route, and not the request":  {"checkSameSigner", "checkLeaderClock", "checkForwardable"},
+	"they only require a feature level":            {"checkBaseline", "checkRunbook", "checkNotificationLevel", "checkNoneBehind"},
+	"their requests never reach Apply":             {"checkRemovals", "checkMajority", "checkSteps", "checkSilenceRoom"},
+	"the voters that sign the next step repeat it": {"checkApprovalSubject"},
+}
+
+// Someone who adds a check to this package also has to add it to the table, or say why it has no row.
+func TestEveryLeaderCheckIsListed(t *testing.T) {
+	listed := slices.Concat(slices.Collect(maps.Values(untabledChecks))...)
+	for _, table := range []map[string]leaderCheck{definitionChecks, requestChecks} {
+		for name := range table {
+			function, _, _ := strings.Cut(name, ":")
+			listed = append(listed, function)
+		}
+	}
+
+	declaration := regexp.MustCompile(`(?m)^func (?:\(c \*Control\) )?((?:check|authorize|refuse)\w+)\(`)
+	files, err := filepath.Glob("*.go")
+	testcheck.NoError(t, err)
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		testcheck.NoError(t, err)
+
+		for _, match := range declaration.FindAllStringSubmatch(string(source), -1) {
+			if !slices.Contains(listed, match[1]) {
+				t.Errorf("%s: %s is not tested on every route", file, match[1])
+			}
+		}
+	}
 }

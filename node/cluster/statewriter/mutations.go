@@ -175,6 +175,9 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkSecrets(req, doc, proof); err != nil {
 		return nil, err
 	}
+	if err := c.checkQuoting(req, doc, proof); err != nil {
+		return nil, err
+	}
 
 	e := &entry.SendCommand{
 		Authority:        c.newAuthority(body, proof),
