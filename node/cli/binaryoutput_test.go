@@ -101,3 +101,27 @@ func TestEscapedText(t *testing.T) {
 	w.ErrTTY = true
 	w.check(t, 0, `^$`, `\\x1b\]0;title`, "run", "node01", "--raw", "--", `printf '\033]0;title' >&2`)
 }
+
+// A script writes text to stdout and a NUL to stderr. Escaping a diagnostic corrupts no result, so
+// every way to print them succeeds.
+func TestBinaryStderr(t *testing.T) {
+	const script = `echo done; printf "$FLEET_NODE_ID\0" >&2`
+	w, _ := startFleet(t, 2, 1)
+
+	for _, args := range [][]string{
+		{"run", "node01", "--", script},
+		{"run", "--all", "--live", "--", script},
+		{"run", "--all", "--no-fold", "--", script},
+		{"run", "--all", "--", script},
+		{"command", "attach", "last"},
+		{"command", "rerun", "last"},
+		{"command", "output", "last"},
+		{"command", "output", "last", "--diff"},
+	} {
+		w.check(t, 0, `done`, `note: .* escaped; use --raw`, args...)
+	}
+	w.check(t, 0, `done`, `node01: stderr is binary.*-o dir`, "command", "export", "last", "-", "-o", "csv")
+
+	// With --stderr, that stream is the result.
+	w.check(t, cmdenv.ExitPart, `\\x00`, `output of node01 is binary`, "command", "output", "last", "node01", "--stderr")
+}

@@ -119,7 +119,7 @@ func writePlain(env *cmdenv.Env, a *Answers, raw, onlyCommand bool) {
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStdout)
 
 		rawStderr := raw && !env.ErrTTY
-		fmt.Fprint(env.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), rawStderr))
+		fmt.Fprint(env.Err, a.altered.escapeUnless(rawStderr, run.Text(i.Stderr)))
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStderr)
 
 		// OutputCut means that a background process kept the output open, so its end may be missing.
@@ -169,8 +169,9 @@ func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet
 			same = false
 			if s.name == "stderr" {
 				fmt.Fprintln(w, "  stderr:")
+			} else {
+				a.altered.recordAltered(nameOf(other), run.Text(s.new))
 			}
-			a.altered.recordAltered(nameOf(other), run.Text(s.new))
 			writeDiffLines(env, w, &a.altered, lines, raw)
 		}
 		if s.old.Truncated || s.new.Truncated {
@@ -184,10 +185,7 @@ func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet
 
 func writeDiffLines(env *cmdenv.Env, w io.Writer, altered *Alterations, lines []string, raw bool) {
 	for _, l := range lines {
-		text := l
-		if !raw {
-			text = altered.escape(l)
-		}
+		text := altered.escapeUnless(raw, l)
 		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
 		case '-':
@@ -202,7 +200,10 @@ func writeDiffLines(env *cmdenv.Env, w io.Writer, altered *Alterations, lines []
 // writeStream writes one output stream, indented, and reports any truncation.
 func writeStream(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
 	output := run.Text(*run.Stream(&i, stream))
-	fmt.Fprint(w, a.altered.Prefixed(nameOf(i), indent, output, raw))
+	if stream == fleet.StreamStdout {
+		a.altered.recordAltered(nameOf(i), output)
+	}
+	fmt.Fprint(w, prefixLines(indent, a.altered.escapeUnless(raw, output)))
 	noteTruncation(env, w, indent, a, i, stream)
 }
 

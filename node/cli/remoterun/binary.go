@@ -58,6 +58,9 @@ func IsBinary(output string) bool {
 }
 
 // Alterations records how the printed output differs from what the hosts wrote.
+//
+// Only a result counts as corrupted: stdout, or the one stream that the user asked for. Beside it,
+// stderr is a diagnostic, which is escaped like text whatever it contains.
 type Alterations struct {
 	escapedText bool
 	binaryHost  string // the first host whose binary output was altered
@@ -65,21 +68,17 @@ type Alterations struct {
 
 // Verbatim returns output that is printed without a prefix. It is escaped unless raw is set.
 func (a *Alterations) Verbatim(host, output string, raw bool) string {
-	if raw {
-		return output
+	if !raw {
+		a.recordAltered(host, output)
 	}
-	a.recordAltered(host, output)
-	return a.escape(output)
+	return a.escapeUnless(raw, output)
 }
 
 // Prefixed returns output as whole lines that start with prefix, so that a host cannot spoof
 // another's output. That alters binary data even if raw is set.
 func (a *Alterations) Prefixed(host, prefix, output string, raw bool) string {
 	a.recordAltered(host, output)
-	if !raw {
-		output = a.escape(output)
-	}
-	return prefixLines(prefix, output)
+	return prefixLines(prefix, a.escapeUnless(raw, output))
 }
 
 // recordAltered records that a host's output is about to be altered.
@@ -89,7 +88,11 @@ func (a *Alterations) recordAltered(host, output string) {
 	}
 }
 
-func (a *Alterations) escape(output string) string {
+func (a *Alterations) escapeUnless(raw bool, output string) string {
+	if raw {
+		return output
+	}
+
 	escaped := display.Escape(output)
 	if escaped != output {
 		a.escapedText = true

@@ -65,11 +65,12 @@ func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEven
 	return i, nil
 }
 
-// checkCells reports binary output, which a CSV cell cannot hold.
+// checkCells reports binary output, which a CSV cell cannot hold. As in Alterations, only stdout
+// counts as corrupted.
 func (x *Exporter) checkCells(i fleet.InvocationEvent) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 		if IsBinary(run.Text(*run.Stream(&i, stream))) {
-			x.Incomplete = true
+			x.Incomplete = x.Incomplete || stream == fleet.StreamStdout
 			x.Env.Say(fmt.Sprintf("%s: %s is binary, and was escaped; for the exact bytes, use -o dir or -o json", nameOf(i), stream))
 		}
 	}

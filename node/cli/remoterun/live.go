@@ -92,12 +92,12 @@ func (l *liveOutput) end(i *fleet.InvocationEvent) {
 			delete(l.partial, key)
 			l.printLines(key, i.Name, rest.String())
 		}
+	}
 
-		// Line prefixes corrupt binary output, which the user is told afterward. Decide only now
-		// whether it is binary, so that the result does not depend on how the stream was split.
-		if seen := l.sniffers[key]; seen.binary() {
-			l.altered.binaryHost = cmp.Or(l.altered.binaryHost, nameOf(*i))
-		}
+	// Line prefixes corrupt binary output, which the user is told afterward. Decide only now
+	// whether it is binary, so that the result does not depend on how the stream was split.
+	if seen := l.sniffers[hostStream{i.InstanceId, fleet.StreamStdout}]; seen.binary() {
+		l.altered.binaryHost = cmp.Or(l.altered.binaryHost, nameOf(*i))
 	}
 }
 
@@ -135,9 +135,7 @@ func (l *liveOutput) printLines(key hostStream, hostName, text string) {
 	seen.add(text)
 	l.sniffers[key] = seen
 
-	if !l.raw {
-		text = l.altered.escape(text)
-	}
+	text = l.altered.escapeUnless(l.raw, text)
 	prefix := display.EscapeCell(cmdenv.FirstOf(hostName, string(key.host))) + StreamMarks[key.stream] + " "
 	fmt.Fprint(l.out, prefixLines(prefix, text))
 }
