@@ -41,6 +41,7 @@ func send(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Comm
 	a := NewAnswers(fleet.CommandID(sent.CommandId))
 	a.sent = true
 	a.expectHosts(command.Nodes)
+	a.expectShell(command.Parameters(), command.Nodes)
 
 	a.expectReboot(sent.DocumentName, command.Parameters())
 	if a.Reboot == run.ManagedReboot && !cmdenv.Opt.Quiet.Get(c) {
@@ -58,6 +59,7 @@ func Attach(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.Comman
 
 	a := NewAnswers(id)
 	a.expectReboot(cmd.DocumentName, cmd.Parameters)
+	a.expectShell(cmd.Parameters, nil)
 	return Follow(env, c, api, a)
 }
 

@@ -82,6 +82,7 @@ func RequestRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *ru
 
 	a := NewAnswers(sent)
 	a.expectHosts(command.Nodes)
+	a.expectShell(command.Parameters(), command.Nodes)
 	return Follow(env, c, api, a)
 }
 
