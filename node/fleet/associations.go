@@ -136,6 +136,8 @@ type AssociationView struct {
 	Problem string         `json:"Problem,omitempty"` // why the rollout cannot start, or why hosts cannot run the active version
 
 	AutomationPaused bool `json:"AutomationPaused,omitempty"` // Problem is set because automation is paused after a restore
+
+	Remedy string `json:"Remedy,omitempty"` // how to fix Problem, if the voters know a command for that
 }
 
 // SyncCounts counts hosts by status.

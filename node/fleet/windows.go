@@ -172,4 +172,5 @@ type WindowView struct {
 
 	// Problem is why a run would fail now before it reaches a host, such as a removed owner.
 	Problem string `json:"Problem,omitempty"`
+	Remedy  string `json:"Remedy,omitempty"` // how to fix Problem, if the voters know a command for that
 }

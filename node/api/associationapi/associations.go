@@ -103,6 +103,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	if problem != nil {
 		view.Problem = problem.Error()
+		view.Remedy = policy.TemplateRemedy(problem)
 		view.AutomationPaused = errors.Is(problem, engine.ErrPaused)
 	}
 	return view

@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/scope"
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -53,6 +54,7 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 	}
 	if err := engine.WindowProblem(v, version, h.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
+		view.Remedy = policy.TemplateRemedy(err)
 	}
 
 	w, calendar, err := engine.Calendar(v, version)

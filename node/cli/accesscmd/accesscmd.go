@@ -9,7 +9,7 @@ var opt = flagdef.Bind[struct {
 
 	Approvals flagdef.Int
 
-	Approver, Group, May, Parameter, Path, Prefix flagdef.List
+	AddPath, Approver, Group, May, Parameter, Path, Prefix flagdef.List
 
 	AccountList flagdef.List `flag:"account"`
 

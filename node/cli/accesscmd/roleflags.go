@@ -33,6 +33,7 @@ func rolePutFlags() []cli.Flag {
 		opt.AccountList.Define("limit commands and sessions to the account `USER` on the host; repeatable"),
 		opt.Group.Define("with --account +personal, add each person's account to the host's group `NAME`; repeatable"),
 		opt.Path.Define("cover the stored parameters at or below the path `NAME`, such as /web; repeatable"),
+		opt.AddPath.Define("also allow reading the stored parameters at or below the path `NAME`; repeatable"),
 		opt.Prefix.Define("limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"),
 		opt.TunnelList.Define("limit sessions to tunnels to `HOST:PORT` or a socket's path; repeatable"),
 		opt.MaxDuration.Define("limit leases and logins with the role to `DURATION`; \"none\" removes the limit"),
@@ -57,7 +58,7 @@ func givenFlags(c *cli.Context, flags ...flagdef.Flag) []string {
 func checkRoleFlags(c *cli.Context) error {
 	sources := givenFlags(c, opt.May, opt.From, opt.File)
 	limits := givenFlags(c, cmdenv.Opt.Label, opt.Voters, opt.DocumentList, opt.AccountList, opt.Group, opt.Path, opt.Prefix,
-		opt.Approver, opt.Approvals, opt.NoApprovers, opt.TunnelList, opt.MaxDuration, opt.KillAtExpiry)
+		opt.Approver, opt.Approvals, opt.NoApprovers, opt.TunnelList, opt.MaxDuration, opt.KillAtExpiry, opt.AddPath)
 	approverSources := givenFlags(c, opt.File, opt.Approver, opt.Approvals)
 	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
 	limitsCommands := flagdef.AnySet(c, opt.DocumentList, opt.AccountList)
@@ -113,6 +114,7 @@ func applyRoleFlags(c *cli.Context, role *fleet.AccessRole) error {
 	if err := limits.Apply(role); err != nil {
 		return asRoleFlags(err)
 	}
+	access.AllowReading(role, opt.AddPath.Get(c))
 	if err := access.SetGroups(role, opt.Group.Get(c)); err != nil {
 		return asRoleFlags(err)
 	}

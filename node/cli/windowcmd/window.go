@@ -160,7 +160,7 @@ func windowLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		if w.Problem != "" {
 			problems = append(problems, fleet.Warning{
 				Message: fmt.Sprintf("window %s cannot run: %s", w.Name, w.Problem),
-				Remedy:  "fleet window show " + w.Name,
+				Remedy:  cmdenv.FirstOf(w.Remedy, "fleet window show "+w.Name),
 			})
 		}
 	}

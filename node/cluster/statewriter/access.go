@@ -171,12 +171,12 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 	}
 
 	may := policy.Of(by)
-	for _, name := range slices.Concat(names, readByTemplates) {
+	for _, name := range names {
 		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
 			return err
 		}
 	}
-	return nil
+	return may.CheckTemplateReads(req.Permission(), readByTemplates)
 }
 
 // checkQuoting denies a role holder's command with a value that older hosts would run as code, unless it

@@ -20,12 +20,5 @@ func (r *run) checkTemplateReads(b *bound) error {
 	if err != nil {
 		return err
 	}
-
-	may := policy.Of(r.owner)
-	for _, name := range names {
-		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
-			return err
-		}
-	}
-	return nil
+	return policy.Of(r.owner).CheckTemplateReads(b.need, names)
 }

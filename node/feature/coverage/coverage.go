@@ -11,6 +11,7 @@
 package coverage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -135,11 +136,11 @@ func (w *Work) markStopped(err error) {
 func (w *Work) warnStopped(err error) {
 	switch w.Type.Name {
 	case fleet.WindowType:
-		w.warn(warning.WindowCannotRun.With(w.Name, err))
+		w.warnCannotRun(warning.WindowCannotRun, err)
 	case fleet.AssociationType:
-		w.warn(warning.AssociationCannotRun.With(w.Name, err))
+		w.warnCannotRun(warning.AssociationCannotRun, err)
 	case fleet.RunbookType:
-		w.warn(warning.RunbookCannotRun.With(w.Name, err))
+		w.warnCannotRun(warning.RunbookCannotRun, err)
 	case fleet.NotificationType:
 		w.warn(warning.NotificationDenied.With(w.Name, err))
 	case fleet.GrantType:
@@ -149,6 +150,13 @@ func (w *Work) warnStopped(err error) {
 	default:
 		w.warn(warning.Stopped.With(w.Noun, w.Name, err, w.Command))
 	}
+}
+
+// warnCannotRun adds a warning of the given kind, with the command that fixes err if that is known.
+func (w *Work) warnCannotRun(kind warning.Kind, err error) {
+	one := kind.With(w.Name, err)
+	one.Remedy = cmp.Or(policy.TemplateRemedy(err), one.Remedy)
+	w.warn(one)
 }
 
 // setParts stores the parts of work, each of which has its own targets. It finds the hosts that they

@@ -56,6 +56,23 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 	return nil
 }
 
+// AllowReading lets a role read the parameters at or below paths, in addition to all that it allows.
+// They get a rule of their own, because the other operations of a rule would apply to them too.
+func AllowReading(role *fleet.AccessRole, paths []string) {
+	if len(paths) == 0 {
+		return
+	}
+
+	i := slices.IndexFunc(role.Rules, func(r fleet.AccessRule) bool {
+		return slices.Equal(r.Operations, []string{policy.Read}) && len(r.Paths) > 0 && !ActsOnHosts(&r)
+	})
+	if i < 0 {
+		i = len(role.Rules)
+		role.Rules = append(role.Rules, fleet.AccessRule{Operations: []string{policy.Read}})
+	}
+	role.Rules[i].Paths = canonicalList(slices.Concat(role.Rules[i].Paths, paths), canonicalPath)
+}
+
 // forceOnto adds limits that fit none of a role's rules to r anyway. NormalizeRole then rejects
 // them with its usual message, so they are not silently ignored.
 func (l Limits) forceOnto(r fleet.AccessRule) ([]fleet.AccessRule, error) {

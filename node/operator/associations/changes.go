@@ -4,6 +4,7 @@ package associations
 // errors are ignored.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -114,7 +115,8 @@ func Problems(ctx context.Context, api *client.Client) (warnings []fleet.Warning
 		if problem := StatusOf(&v).Problem; problem != "" {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("association %s cannot run: %s", v.Name, problem),
-				Remedy:  "restore the dependency, update the association to not use it, or delete the association with: fleet state rm " + v.Name,
+				Remedy: cmp.Or(v.Remedy,
+					"restore the dependency, update the association to not use it, or delete the association with: fleet state rm "+v.Name),
 			})
 		}
 	}

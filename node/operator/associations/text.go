@@ -101,7 +101,7 @@ func ProblemWarnings(v *fleet.AssociationView) []fleet.Warning {
 	}
 	return []fleet.Warning{{
 		Message: fmt.Sprintf("association %s cannot run: %s", v.Name, v.Problem),
-		Remedy:  "fix the cause, or update the association; to change only its owner: fleet state put " + v.Name + " --owner NAME",
+		Remedy:  cmp.Or(v.Remedy, "fix the cause, or update the association; to change only its owner: fleet state put "+v.Name+" --owner NAME"),
 	}}
 }
 

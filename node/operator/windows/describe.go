@@ -4,6 +4,7 @@ package windows
 // warnings about anything that would keep it from working as its author expects.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -122,8 +123,8 @@ func (d *Detail) warnOfState() {
 	}
 
 	if d.Problem != "" {
-		d.warnf("fix the cause, or update the window; to change only its owner: fleet window put "+d.Name+" --owner NAME",
-			"the window cannot run: %s", d.Problem)
+		remedy := cmp.Or(d.Remedy, "fix the cause, or update the window; to change only its owner: fleet window put "+d.Name+" --owner NAME")
+		d.warnf(remedy, "the window cannot run: %s", d.Problem)
 	}
 	if d.Paused {
 		d.warnf("resume it with: fleet window resume "+d.Name, "the window is paused: its scheduled runs are skipped")
