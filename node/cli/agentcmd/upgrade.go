@@ -20,6 +20,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/rollout"
+	"fleet/node/operator/upgradecheck"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/service"
@@ -56,6 +57,10 @@ downgrade, pass an older binary.
 
 A host that cannot install the binary, such as a container, stops the rollout. The
 plan names such hosts. Leave them out with --exclude or --skip-unsupported.
+
+The plan also lists the windows, associations and runbooks that the new release will
+deny, each with its fix. Only a client of that release knows all of its rules, so run
+the command with the new binary.
 
 "fleet upgrade ls" shows which binaries the hosts run.
 
@@ -115,8 +120,11 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	env.Notes(u.Notes)
 	showUpgrade(env, binaries, u.Plan)
 	showSkipped(env, u.Skipped)
+	result := upgradeResult{Upgrade: u, Report: upgradecheck.Run(c.Context, api, binaries.FeatureLevel)}
+	showStandingWork(env, result.Report)
+
 	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
-		return reportUpgrade(env, c, u, binaries.Name(), nil)
+		return reportUpgrade(env, c, result, binaries.Name(), nil)
 	}
 	question := fmt.Sprintf("Upgrade %s to %s?", display.Count(u.Plan.Hosts(), "host"), binaries.Name())
 	if err := env.ConfirmUnlessYes(c, question); err != nil {
@@ -128,7 +136,7 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
 		fmt.Fprintf(env.Err, "the hosts of this step still upgrade, even if they are offline now; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
-	return reportUpgrade(env, c, u, binaries.Name(), err)
+	return reportUpgrade(env, c, result, binaries.Name(), err)
 }
 
 // readBinaries reads and checks --file, --signature and the time limits.
@@ -239,6 +247,26 @@ func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 	}
 }
 
+// showStandingWork prints the work that the new release will stop, and what could not be checked.
+func showStandingWork(env *cmdenv.Env, r upgradecheck.Report) {
+	for _, stop := range r.Stops {
+		message := fmt.Sprintf("%s %s will stop once all voters are upgraded: %s", stop.Type, stop.Name, stop.Reason)
+		env.WarningLines([]fleet.Warning{{Message: message, Remedy: stop.Remedy}})
+	}
+	for _, gap := range r.NotChecked {
+		env.WarningLines([]fleet.Warning{{Message: "not checked whether the upgrade stops " + gap.Message, Remedy: gap.Remedy}})
+	}
+	if len(r.Stops)+len(r.NotChecked) == 0 {
+		env.Notes([]string{"the new release denies no window, association or runbook"})
+	}
+}
+
+// upgradeResult is what an upgrade prints as JSON.
+type upgradeResult struct {
+	*rollout.Upgrade
+	upgradecheck.Report
+}
+
 // upgradeTally counts the hosts of an upgrade by their outcome.
 type upgradeTally struct {
 	upgraded   int // includes the hosts that already ran the binary
@@ -285,12 +313,12 @@ func (t upgradeTally) summary(env *cmdenv.Env, version string) string {
 }
 
 // reportUpgrade prints the result of an upgrade that ended with runErr, and returns the command's error.
-func reportUpgrade(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
-	tally := tallyUpgrade(u)
+func reportUpgrade(env *cmdenv.Env, c *cli.Context, result upgradeResult, version string, runErr error) error {
+	tally := tallyUpgrade(result.Upgrade)
 	dryRun := cmdenv.Opt.DryRun.Get(c)
 	incomplete := tally.failed+tally.offline+tally.skipped > 0
 
-	printErr := env.Print(c, cmdenv.Result{Value: u, Names: tally.names, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: result, Names: tally.names, Table: func(w io.Writer) {
 		if dryRun {
 			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(tally.notStarted, "host"))
 			return

@@ -24,7 +24,7 @@ func TestUpgradeSummaryOfOneHost(t *testing.T) {
 	} {
 		var out strings.Builder
 		env := &cmdenv.Env{Out: &out, Err: io.Discard, OutTTY: terminal}
-		if err := reportUpgrade(env, c, upgrade, "1.2.3", nil); err == nil {
+		if err := reportUpgrade(env, c, upgradeResult{Upgrade: upgrade}, "1.2.3", nil); err == nil {
 			t.Error("the upgrade succeeded although a host is offline")
 		}
 		if out.String() != want {

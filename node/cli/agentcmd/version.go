@@ -10,6 +10,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/protocol/upgradeorder"
+	"fleet/raftfsm/entry"
 )
 
 type versionResult struct {
@@ -22,6 +23,10 @@ type versionResult struct {
 	DataDirs []string `json:"DataDirs"`
 
 	Commit string `json:"Commit,omitempty"`
+
+	// FeatureLevel is the highest one that this binary supports. From it, the client of an upgrade
+	// learns which rules will start to apply.
+	FeatureLevel uint32 `json:"FeatureLevel"`
 }
 
 // VersionCommand returns "fleet version".
@@ -40,6 +45,8 @@ Exit codes: 0 success, 64 usage error`,
 			Platform: upgradeorder.ThisPlatform(),
 			DataDirs: []string{enrollment.Format},
 			Commit:   env.Commit,
+
+			FeatureLevel: entry.MaxLevel,
 		}
 		return env.Print(c, cmdenv.Result{
 			Value: v, Names: []string{v.Version},

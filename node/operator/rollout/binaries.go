@@ -17,6 +17,9 @@ import (
 type Binaries struct {
 	Order upgradeorder.Order      // sent to the hosts; set Healthy and Patience before the rollout
 	Paths map[fleet.Digest]string // local path of each binary in Order.Programs
+
+	// FeatureLevel is the highest one that they support. It is 0 if none of them runs on this platform.
+	FeatureLevel uint32
 }
 
 // Add checks a binary and adds it. A binary for this platform is run to read its version.
@@ -36,7 +39,7 @@ func (b *Binaries) Add(ctx context.Context, path string) error {
 	b.Order.Programs = append(b.Order.Programs, p)
 
 	if p.Platform == upgradeorder.ThisPlatform() {
-		b.Order.Version, err = queryVersion(ctx, path)
+		b.Order.Version, b.FeatureLevel, err = queryVersion(ctx, path)
 	}
 	return err
 }
@@ -50,13 +53,13 @@ func (b *Binaries) Name() string {
 const versionTimeout = 30 * time.Second
 
 // queryVersion runs the binary to get its version, as each host will.
-func queryVersion(ctx context.Context, path string) (string, error) {
+func queryVersion(ctx context.Context, path string) (version string, level uint32, _ error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
-		return "", err
+		return "", 0, err
 	}
 	if abs, err = filepath.EvalSymlinks(abs); err != nil {
-		return "", err
+		return "", 0, err
 	}
 
 	queryCtx, cancel := context.WithTimeout(ctx, versionTimeout)
@@ -64,15 +67,28 @@ func queryVersion(ctx context.Context, path string) (string, error) {
 	out, err := service.Output(queryCtx, abs, "version", "-o", "json")
 	switch {
 	case queryCtx.Err() != nil && ctx.Err() == nil:
-		return "", fleet.Errorf(fleet.Invalid, "%s did not report its version within %s, so hosts would reject it", path, versionTimeout)
+		return "", 0, fleet.Errorf(fleet.Invalid, "%s did not report its version within %s, so hosts would reject it", path, versionTimeout)
 	case err != nil:
-		return "", fleet.Errorf(fleet.Invalid, "the binary does not report its version, so hosts would reject it: %w", err).
+		return "", 0, fleet.Errorf(fleet.Invalid, "the binary does not report its version, so hosts would reject it: %w", err).
 			WithHint("check that it is executable (chmod +x)")
 	}
 
-	var f upgradeorder.Facts
-	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
-		return "", fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
+	var f struct {
+		upgradeorder.Facts
+		FeatureLevel uint32
 	}
-	return f.Version, nil
+	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
+		return "", 0, fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
+	}
+	return f.Version, cmp.Or(f.FeatureLevel, unreportedLevel(f.Version)), nil
+}
+
+// unreportedLevel returns the feature level of a release up to 0.5.0, which does not report it. Those
+// before 0.4.0 have a commit as their version, and count as 0.4.0.
+func unreportedLevel(version string) uint32 {
+	const levelOf040, levelOf050 = 6, 7
+	if newer, _ := service.NewerVersion(version, "0.4.0"); newer {
+		return levelOf050
+	}
+	return levelOf040
 }
