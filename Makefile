@@ -235,6 +235,10 @@ test-upgrade: ## run released binaries and library examples beside this tree: up
 	@$(GOTEST) only -tags upgrade $(TESTFLAGS) ./scripts/upgrade
 	@$(GOTEST) only -run '^TestReleasedClientPatches$$' ./node/cli -released $(TESTFLAGS)
 
+.PHONY: check-api
+check-api: ## check that the Go library is compatible with that of the last release
+	@$(GOTEST) only -tags upgrade -run '^TestReleased' $(TESTFLAGS) ./scripts/apicheck
+
 .PHONY: corpus
 corpus: ## at a release: keep samples of its wire formats and stored data under VERSION, for later releases to read
 	scripts/upgrade/corpus.sh $(VERSION)

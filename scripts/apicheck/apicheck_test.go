@@ -1,0 +1,135 @@
+package apicheck
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet/node/lib/testcheck"
+)
+
+// A tree has the content of each file. A Go file gets its package clause when it is written.
+type tree map[string]string
+
+// released is a library of three packages, which exposes types of the package spec.
+var released = tree{
+	"go.mod":       "module fleet\n\ngo 1.26\n",
+	Page:           "| Packages | Use |\n|---|---|\n| `lib`, `op/...` | Not `spec` |\n",
+	"lib/lib.go":   `type Host struct{ Name string }; func (Host) Up() bool { return true }; type List[T any] struct{ Items []T }`,
+	"op/run/a.go":  `import "fleet/lib"; func Run(lib.Host, lib.List[lib.Host]) {}`,
+	"op/plan/a.go": `import "fleet/spec"; type Plan struct{ Rule *spec.Rule; cache spec.Cache }`,
+	"spec/a.go":    `type Rule struct{ Limits []Limit }`,
+	"spec/b.go":    `type Limit struct{ Max int }`,
+	"spec/c.go":    `type Cache struct{ Size int }; func Parse() {}`,
+}
+
+// removed is the content of a file that a change deletes.
+const removed = ""
+
+// write creates the released tree with some changed files, and returns its directory.
+func write(t *testing.T, changes tree) string {
+	t.Helper()
+	files := maps.Clone(released)
+	maps.Copy(files, changes)
+
+	dir := t.TempDir()
+	for name, content := range files {
+		if content == removed {
+			continue
+		}
+		path := filepath.Join(dir, name)
+		if strings.HasSuffix(name, ".go") {
+			content = "package " + filepath.Base(filepath.Dir(path)) + "\n" + content
+		}
+		testcheck.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		testcheck.NoError(t, os.WriteFile(path, []byte(content), 0o600))
+	}
+	return dir
+}
+
+// Each change to a small library is reported exactly if it can stop a program from compiling.
+func TestBreaks(t *testing.T) {
+	oldDir := write(t, nil)
+	moveHostAndList := `import "fleet/moved"; type Host = moved.Host; type List[T any] = moved.List[T]`
+
+	for name, test := range map[string]struct {
+		changes tree
+		want    []string
+	}{
+		"additions, and changes in what is not exposed": {changes: tree{
+			"op/new/a.go": `func New() {}`,
+			"spec/b.go":   `type Limit struct{ Max, Min int }`,
+			"spec/c.go":   `type Cache struct{ Bytes int64 }`,
+		}},
+		"types move and leave aliases": {changes: tree{
+			"lib/lib.go": moveHostAndList,
+			"spec/b.go":  `import "fleet/moved"; type Limit = moved.Bound`,
+			"spec/a.go":  `import "fleet/moved"; type Rule struct{ Limits []moved.Bound }`,
+			"moved/a.go": `type Host struct{ Name string }; func (Host) Up() bool { return true }
+				type List[T any] struct{ Items []T }; type Bound struct{ Max int }`,
+		}},
+		"a type loses a method as it moves": {
+			changes: tree{
+				"lib/lib.go": moveHostAndList,
+				"moved/a.go": `type Host struct{ Name string }; type List[T any] struct{ Items []T }`,
+			},
+			want: []string{"lib.Host.Up: removed"},
+		},
+		"an exposed type moves without an alias": {
+			changes: tree{
+				"spec/a.go":  `import "fleet/moved"; type Rule struct{ Limits []moved.Limit }`,
+				"spec/b.go":  removed,
+				"moved/a.go": `type Limit struct{ Max int }`,
+			},
+			want: []string{"spec.Limit: removed"},
+		},
+		"a signature changes": {
+			changes: tree{"op/run/a.go": `import "fleet/lib"; func Run(lib.Host, lib.List[string]) {}`},
+			want:    []string{"op/run.Run: changed from func(lib.Host, lib.List[lib.Host]) to func(lib.Host, lib.List[string])"},
+		},
+		"a type changes that is exposed through another": {
+			changes: tree{"spec/b.go": `type Limit struct{ Max string }`},
+			want:    []string{"spec.Limit.Max: changed from int to string"},
+		},
+		"an unexported field prevents ==": {
+			changes: tree{"spec/c.go": `type Cache struct{ Sizes []int }`},
+			want:    []string{"op/plan.Plan: old is comparable, new is not"},
+		},
+		"a package is removed": {
+			changes: tree{"op/run/a.go": removed},
+			want:    []string{"package fleet/op/run: removed, or no longer listed in " + Page},
+		},
+		"the page drops a package": {
+			changes: tree{Page: "| `op/...` | |\n"},
+			want:    []string{"package fleet/lib: removed, or no longer listed in " + Page},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			got, err := Breaks(oldDir, write(t, test.changes))
+
+			testcheck.NoError(t, err)
+			if !slices.Equal(got, test.want) {
+				t.Errorf("got the breaks %q, want %q", got, test.want)
+			}
+		})
+	}
+}
+
+// If the library cannot be read, the check fails instead of comparing less.
+func TestUnreadableLibrary(t *testing.T) {
+	for want, changes := range map[string]tree{
+		"has no table of packages":               {Page: "Use `lib`.\n"},
+		"lists fleet/typo, which does not exist": {Page: "| `lib`, `op/...`, `typo` | |\n"},
+		"load fleet/op/run":                      {"op/run/a.go": `func Run(Missing) {}`},
+	} {
+		_, err := loadLibrary(write(t, changes))
+
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got the error %v, want one with %q", err, want)
+		}
+	}
+}
