@@ -176,7 +176,7 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 			return err
 		}
 	}
-	return may.CheckTemplateReads(req.Permission(), readByTemplates)
+	return policy.WithTemplateRemedy(may.CheckTemplateReads(req.Permission(), readByTemplates))
 }
 
 // checkQuoting denies a role holder's command with a value that older hosts would run as code, unless it

@@ -10,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 )
@@ -83,7 +84,7 @@ func (c *Control) checkItem(ctx context.Context, t definition.Type, item *entry.
 			return err
 		}
 		if err := c.checkAgainstState(ctx, t, item, content, proof); err != nil {
-			return err
+			return policy.WithTemplateRemedy(err)
 		}
 		if err := checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
 			return err

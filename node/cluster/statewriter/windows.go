@@ -135,7 +135,7 @@ func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, proof []
 
 	view := c.cfg.FSM.Store().Snapshot().View
 	if req.Action == fleet.SignalStart {
-		return withField(engine.CheckStart(view, req, by, in))
+		return policy.WithTemplateRemedy(withField(engine.CheckStart(view, req, by, in)))
 	}
 	return checkApprovalSubject(view, req, by, in)
 }

@@ -67,7 +67,14 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 		"the starter of a runbook": func(w *world) {
 			prepare(w, entry.TemplateReadsLevel, "/web")
 			w.runbook("wes", step)
-			w.want("Failed: s[] Failed", "/db/*")
+			w.want("Failed: s[] Failed")
+
+			// Voters of release 0.5.0 must derive the same record, so its text cannot change.
+			const want = `step s: operator "wes" may not read /db/*: role web allows it only for parameters below /web; ` +
+				"show your permissions with: fleet whoami"
+			if got := w.execution().Reason; got != want {
+				w.t.Errorf("got the reason %q, want %q", got, want)
+			}
 		},
 		"the owner of a runbook": func(w *world) {
 			prepare(w, entry.TemplateReadsLevel, "/web")

@@ -11,7 +11,8 @@ import (
 	"fleet/node/fleet"
 )
 
-// A TemplateDenial is the error of CheckTemplateReads.
+// A TemplateDenial is the error of CheckTemplateReads. Runbooks store its text and hint, so the fix is
+// in neither of them.
 type TemplateDenial struct {
 	Fix    PathFix
 	denial error
@@ -54,12 +55,6 @@ func (p *Permissions) CheckTemplateReads(command Request, names []string) error 
 		fix.Role = d.Role
 		fix.roleHasPaths = slices.ContainsFunc(p.list, func(one permission) bool { return one.role == d.Role && len(one.rule.Paths) > 0 })
 	}
-
-	// If the operator can request a role that allows the read, that hint is the better one.
-	denial, ok := errors.AsType[*fleet.Error](first)
-	if ok && fleet.MissingPermission.For(ReadParameters).In(first) {
-		denial.Hint = fix.Remedy()
-	}
 	return &TemplateDenial{Fix: fix, denial: first}
 }
 
@@ -97,4 +92,17 @@ func TemplateRemedy(err error) string {
 		return d.Fix.Remedy()
 	}
 	return ""
+}
+
+// WithTemplateRemedy returns err, with its remedy as the hint if it is a TemplateDenial.
+func WithTemplateRemedy(err error) error {
+	remedy := TemplateRemedy(err)
+	denial, _ := errors.AsType[*fleet.Error](err)
+
+	// If the operator can request a role that allows the read, that hint is the better one.
+	missing := fleet.MissingPermission.For(ReadParameters)
+	if remedy == "" || !missing.In(err) {
+		return err
+	}
+	return fleet.CodeErrorf(denial.Kind, denial.Code, "%w", err).WithHint("%s", remedy).Because(missing)
 }

@@ -30,7 +30,7 @@ func TestTemplateRemedy(t *testing.T) {
 		err := may.CheckTemplateReads(Request{Operation: SendCommand}, test.names)
 
 		want := ": fleet role put web --from web " + test.want
-		if got := fleet.HintOf(err); !strings.HasSuffix(got, want) || TemplateRemedy(err) != got {
+		if got := fleet.HintOf(WithTemplateRemedy(err)); !strings.HasSuffix(got, want) || TemplateRemedy(err) != got {
 			t.Errorf("%q: got the hint %q and the remedy %q, want both to end with %q", test.names, got, TemplateRemedy(err), want)
 		}
 	}
