@@ -366,7 +366,7 @@ lint-sources: ## check formatting, go.mod and the Python code
 .PHONY: lint-workflow
 lint-workflow: ## check the workflow for hosted runners and its scripts (needs actionlint and shellcheck)
 	actionlint .github/workflows/*.yml
-	shellcheck --external-sources scripts/runners/*.sh
+	shellcheck --external-sources scripts/runners/*.sh scripts/packages/check-go.sh
 
 $(TOOLS)/golangci-lint-$(LINT_VERSION):
 	@mkdir -p $(TOOLS)

@@ -14,7 +14,7 @@ import (
 var level7Listings = []string{
 	"role show people -o json",
 	"state show drained --content",
-	"backup schedule show keyed",
+	"backup schedule show keyed -o name",
 	"param get /atomic/mode",
 	"node ls --label tier=atomic -o name",
 }

@@ -67,6 +67,7 @@ func mixVersions(t *testing.T, release string) {
 	w.populateLevel5()
 	w.populateLevel6()
 	listings := level6Listings
+	stillRuns := w.listsWhatLevel8Stops()
 	if releases[release].level >= 7 {
 		w.populateLevel7()
 		listings = slices.Concat(listings, level7Listings)
@@ -86,6 +87,7 @@ func mixVersions(t *testing.T, release string) {
 		w.mustFleet(cli, "runbook", "run", "locking")
 	}
 	w.previousAcceptsTrustFloors()
+	stillRuns()
 
 	restore(w.hosts[3], "deploy")
 	w.same("listings after the restore", listed, w.outputsAt(w.hosts[3], "previous", listings...))

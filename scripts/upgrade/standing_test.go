@@ -172,3 +172,69 @@ func TestUpgradeListsWhatStops(t *testing.T) {
 		t.Errorf("the listed runbook ended with %v, want a denial:\n%s", err, out)
 	}
 }
+
+// level8Files are the documents and runbooks of listsWhatLevel8Stops.
+var level8Files = map[string]string{
+	"quoted.yaml": `schemaVersion: "2.2"
+parameters: {Path: {type: String}, Note: {type: String}}
+mainSteps: [{action: "fleet:file", name: f, inputs: {path: "{{ Path }}", content: a, verify: 'echo {{ Note }}'}}]
+`,
+	"nested.yaml": `schemaVersion: "2.2"
+parameters: {Path: {type: String}, Note: {type: String}}
+mainSteps: [{action: "fleet:file", name: f, inputs: {path: "{{ Path }}", content: a, verify: 'sh -c "echo {{ Note }}"'}}]
+`,
+	"unlock.yaml": `schemaVersion: "0.3"
+mainSteps:
+  - name: label
+    action: "aws:executeAwsApi"
+    inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: h2, Tags: [{Key: job, Value: backup}], Temporary: true}
+`,
+}
+
+// listsWhatLevel8Stops stores work in a fleet of release 0.5.0, checks that the plan of an upgrade lists
+// it, and applies the fixes. The returned function checks that it still runs after the upgrade.
+func (w *world) listsWhatLevel8Stops() (stillRuns func()) {
+	for name, content := range level8Files {
+		check(w.t, os.WriteFile(w.path(name), []byte(content), 0o600))
+	}
+	window := " --schedule at(2091-03-01T02:00:00) --duration 1h --node h2 Path=" + w.path("verified") + " --document "
+	for _, line := range []string{
+		"param grant put /vault --label job=backup",
+		"role put labeler --may AddTagsToResource",
+		"operator add labeler --role labeler --service",
+		"runbook put " + w.path("unlock.yaml") + " --owner labeler",
+		"runbook run unlock",
+		"document put " + w.path("quoted.yaml"),
+		"document put " + w.path("nested.yaml"),
+		"window put plain" + window + "nested Note=word",
+		"window put quoted" + window + "quoted Note=a;true",
+		"window put nested" + window + "nested Note=a;true",
+	} {
+		w.mustFleet("previous", strings.Fields(line)...)
+	}
+
+	report, printed := w.planUpgrade("credential", thisBinary(w.t))
+	w.t.Log(printed)
+	w.wantStops(report, "runbook unlock", "window nested")
+	if len(report.Changes) != 1 || report.Changes[0].Name != "quoted" {
+		w.t.Errorf("got the changes %v, want the window quoted", report.Changes)
+	}
+
+	// The old voters accept both fixes.
+	for _, fix := range regexp.MustCompile(`fleet ((?:role|operator) put [^&\n]+)`).FindAllStringSubmatch(printed, -1) {
+		w.mustFleet("previous", strings.Fields(fix[1])...)
+	}
+	asCode := strings.Replace(level8Files["nested.yaml"], "Note: {type: String}", "Note: {type: String, interpolationType: text}", 1)
+	check(w.t, os.WriteFile(w.path("nested.yaml"), []byte(asCode), 0o600))
+	w.mustFleet("previous", "document", "put", w.path("nested.yaml"))
+	w.mustFleet("previous", strings.Fields("window put nested"+window+"nested Note=a;true")...)
+
+	report, _ = w.planUpgrade("credential", thisBinary(w.t))
+	w.wantStops(report)
+
+	return func() {
+		for _, line := range []string{"runbook run unlock", "window run nested", "window run quoted"} {
+			w.mustFleet("this", strings.Fields(line)...)
+		}
+	}
+}

@@ -253,10 +253,14 @@ func showStandingWork(env *cmdenv.Env, r upgradecheck.Report) {
 		message := fmt.Sprintf("%s %s will stop once all voters are upgraded: %s", stop.Type, stop.Name, stop.Reason)
 		env.WarningLines([]fleet.Warning{{Message: message, Remedy: stop.Remedy}})
 	}
+	for _, change := range r.Changes {
+		message := fmt.Sprintf("%s %s will change: %s", change.Type, change.Name, change.Reason)
+		env.WarningLines([]fleet.Warning{{Message: message, Remedy: change.Remedy}})
+	}
 	for _, gap := range r.NotChecked {
 		env.WarningLines([]fleet.Warning{{Message: "not checked whether the upgrade stops " + gap.Message, Remedy: gap.Remedy}})
 	}
-	if len(r.Stops)+len(r.NotChecked) == 0 {
+	if len(r.Stops)+len(r.Changes)+len(r.NotChecked) == 0 {
 		env.Notes([]string{"the new release denies no window, association or runbook"})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
@@ -81,7 +82,14 @@ func (c *command) bindTask(task *fleet.WindowTask) (*ssm.SendCommandRequest, *do
 	return req, doc, err
 }
 
-// A reader collects commands. It reads each definition once.
+// standingWork is what the rules examine.
+type standingWork struct {
+	commands   []*command
+	labelSteps []*command // the steps of runbooks that can set labels
+	grants     policy.Grants
+}
+
+// A reader collects standing work. It reads each definition once.
 type reader struct {
 	ctx    context.Context
 	api    *client.Client
@@ -89,13 +97,13 @@ type reader struct {
 
 	operators map[fleet.OperatorName]fleet.OperatorView
 	found     map[lookup]*fleet.DefinitionView
-	commands  []*command
+	standingWork
 }
 
 type lookup struct{ typ, reference string }
 
-// readCommands returns the commands of all standing work, and reports the work that it cannot read.
-func readCommands(ctx context.Context, api *client.Client, report *Report) ([]*command, error) {
+// readStandingWork returns all standing work, and reports what it cannot read.
+func readStandingWork(ctx context.Context, api *client.Client, report *Report) (*standingWork, error) {
 	r := &reader{ctx: ctx, api: api, report: report, found: map[lookup]*fleet.DefinitionView{}}
 	if err := r.readOperators(); err != nil {
 		return nil, err
@@ -129,7 +137,26 @@ func readCommands(ctx context.Context, api *client.Client, report *Report) ([]*c
 			r.addWork(fleet.RunbookType, book.Name, book.Version, r.addOwnedRunbook)
 		}
 	}
-	return r.commands, nil
+
+	if err := r.readGrants(); err != nil {
+		return nil, err
+	}
+	return &r.standingWork, nil
+}
+
+func (r *reader) readGrants() error {
+	listed, err := r.api.Definitions(r.ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
+	if err != nil {
+		return err
+	}
+
+	r.grants = policy.Grants{}
+	for _, v := range listed.Definitions {
+		if r.grants[v.Name], err = definition.ParseGrant(v.Bytes()); err != nil {
+			return fmt.Errorf("grant %s: %w", v.Name, err)
+		}
+	}
+	return nil
 }
 
 func (r *reader) readOperators() error {
@@ -185,7 +212,7 @@ func (r *reader) ownerOf(v *fleet.DefinitionView) (*fleet.Operator, error) {
 		return nil, errNoOwner
 	}
 
-	owner := &fleet.Operator{Name: name, May: view.May}
+	owner := &fleet.Operator{Name: name, May: view.May, Roles: view.Roles}
 	for _, roleName := range view.Roles {
 		role, err := r.role(roleName)
 		if err != nil {

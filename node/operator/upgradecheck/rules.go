@@ -14,20 +14,22 @@ import (
 // A rule adds to a report the commands that its feature level denies, and those that it cannot judge.
 type rule struct {
 	level uint32
-	check func(commands []*command, r *Report)
+	check func(work *standingWork, r *Report)
 }
 
 // rules has every such rule since release 0.4.0, because an upgrade can skip releases.
 var rules = []rule{
 	{entry.TemplateReadsLevel, checkTemplateReads},
 	{entry.TrackingLevel, checkIndirectValues},
+	{entry.TrustLevel, checkQuotedValues},
+	{entry.TrustLevel, checkGrantedLabels},
 }
 
 // checkTemplateReads finds the templates that read parameters outside their owner's paths.
-func checkTemplateReads(commands []*command, r *Report) {
+func checkTemplateReads(work *standingWork, r *Report) {
 	denials := map[*command]*policy.TemplateDenial{}
 	pathsOfRole := map[string][]string{}
-	for _, c := range commands {
+	for _, c := range work.commands {
 		err := templateReadsError(c)
 		if denial, denied := errors.AsType[*policy.TemplateDenial](err); denied {
 			denials[c] = denial
@@ -38,7 +40,7 @@ func checkTemplateReads(commands []*command, r *Report) {
 	}
 
 	// All work of a role gets the same fix, because a second one would conflict with the first.
-	for _, c := range commands {
+	for _, c := range work.commands {
 		if denial := denials[c]; denial != nil {
 			fix := denial.Fix
 			fix.Paths = pathsOfRole[fix.Role]
@@ -67,10 +69,10 @@ func templateReadsError(c *command) error {
 
 // checkIndirectValues finds the runbook steps in which an untrusted value can become code by a way
 // that only document.TrackIndirect follows.
-func checkIndirectValues(commands []*command, r *Report) {
+func checkIndirectValues(work *standingWork, r *Report) {
 	const remedy = "change the script so that it does not run the value; then store the runbook again with: fleet runbook put FILE"
 
-	for _, c := range commands {
+	for _, c := range work.commands {
 		if c.step == nil {
 			continue
 		}

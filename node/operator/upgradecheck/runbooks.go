@@ -100,6 +100,8 @@ func (w *runbookWalk) add(work command, v *fleet.DefinitionView, given map[strin
 		case step.Unreachable:
 		case step.SendsCommand():
 			w.reader.commands = append(w.reader.commands, &c)
+		case setsLabels(step):
+			w.reader.labelSteps = append(w.reader.labelSteps, &c)
 		case step.Action == runbook.ActionRunbook:
 			if err := w.addChild(c); err != nil {
 				w.reader.report.addUnchecked(&c, err)

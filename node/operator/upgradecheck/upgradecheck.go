@@ -16,9 +16,12 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A Report is the result of Run. Nothing will stop only if both of its lists are empty.
+// A Report is the result of Run. Nothing will stop only if all of its lists are empty.
 type Report struct {
 	Stops []Stop `json:"Stops,omitempty"`
+
+	// Changes lists the work that will have another effect, and that older hosts will reject.
+	Changes []Stop `json:"Changes,omitempty"`
 
 	// Each Message names the work that was not checked, followed by a colon and the reason.
 	NotChecked []fleet.Warning `json:"NotChecked,omitempty"`
@@ -78,12 +81,12 @@ func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint3
 			WithHint("ask an operator with the role viewer to run this command with --dry-run")
 	}
 
-	commands, err := readCommands(ctx, api, r)
+	work, err := readStandingWork(ctx, api, r)
 	if err != nil {
 		return err
 	}
 	for _, one := range upcoming {
-		one.check(commands, r)
+		one.check(work, r)
 	}
 	return nil
 }
@@ -113,6 +116,14 @@ func (r *Report) addStop(c *command, denial error, remedy string) {
 	stop := Stop{Type: c.noun, Name: c.name, Reason: c.explain(denial), Remedy: remedy}
 	if !slices.Contains(r.Stops, stop) {
 		r.Stops = append(r.Stops, stop)
+	}
+}
+
+// addChange records that a command will have another effect, unless that is already listed.
+func (r *Report) addChange(c *command, difference error, remedy string) {
+	change := Stop{Type: c.noun, Name: c.name, Reason: c.explain(difference), Remedy: remedy}
+	if !slices.Contains(r.Changes, change) {
+		r.Changes = append(r.Changes, change)
 	}
 }
 
