@@ -78,8 +78,12 @@ type Progress struct {
 // started is the ID that Start returned, if any.
 func Follow(ctx context.Context, api *client.Client, name string, version uint32, started string, p Progress) (*fleet.AssociationView, error) {
 	if started != "" {
-		if _, err := executions.Wait(ctx, api, started, p.Rollout); err != nil {
+		rollout, err := executions.Wait(ctx, api, started, p.Rollout)
+		if err != nil {
 			return nil, err
+		}
+		if rollout.Started == 0 {
+			return stateAfterRejection(ctx, api, rollout)
 		}
 	}
 
@@ -95,6 +99,17 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 			return nil, err
 		}
 	}
+}
+
+// stateAfterRejection returns the state of an association with a rollout that ended before it started.
+// The voters' view omits such a rollout, and has the previous one, which may have passed.
+func stateAfterRejection(ctx context.Context, api *client.Client, rollout *fleet.ExecutionView) (*fleet.AssociationView, error) {
+	v, err := State(ctx, api, rollout.Name)
+	if err != nil {
+		return nil, err
+	}
+	v.Rollout = rollout
+	return v, nil
 }
 
 // awaitRollout polls an association while the rollout of a version is pending, and returns its last
