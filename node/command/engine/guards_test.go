@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
@@ -159,6 +160,14 @@ func TestLabelStepsRespectGrants(t *testing.T) {
 		w.runbook("bob", step)
 	}
 
+	// The warnings of "fleet coverage" come from the outlook.
+	outlookProblem := func(w *world, step string) error {
+		w.define("bob", fleet.RunbookType, "own", book(step))
+		d := w.view().Definition(fleet.RunbookType, "own")
+		_, _, problem := Outlook(w.view(), d, d.Newest(), Input{Stamp: w.stamp()})
+		return problem
+	}
+
 	all := map[string]func(*world){}
 	for name, step := range map[string]string{
 		"permanent": labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: backup}]"),
@@ -169,10 +178,12 @@ func TestLabelStepsRespectGrants(t *testing.T) {
 		all[name+", without the secrets"] = func(w *world) {
 			run(w, entry.TrustLevel, step, labels)
 			w.want("Failed: label[] Failed", "hosts with the label job=backup may read parameters outside your roles, but operator bob may not")
+			testcheck.Error(w.t, outlookProblem(w, step), fleet.Denied, "job=backup")
 		}
 		all[name+", with the secrets"] = func(w *world) {
 			run(w, entry.TrustLevel, step, labels, secrets)
 			w.want("Success: label[] Success")
+			testcheck.NoError(w.t, outlookProblem(w, step))
 		}
 		all[name+", beside voters of 0.5.0"] = func(w *world) {
 			run(w, entry.TrustLevel-1, step, labels)

@@ -105,6 +105,9 @@ func (s *stepOutlook) examine() {
 		}
 	case s.step.Action == runbook.ActionRunbook:
 		s.part.Secrets = s.addChildRunbook()
+	case s.step.SetsLabels():
+		s.checkGrantedLabels()
+		return
 	default:
 		return
 	}
@@ -153,6 +156,21 @@ func (s *stepOutlook) bindCommand() *bound {
 		return nil
 	}
 	return command
+}
+
+// checkGrantedLabels notes if a grant denies a label that the step sets. The label does not depend on
+// the step's hosts, which are often unknown.
+func (s *stepOutlook) checkGrantedLabels() {
+	defer s.inputs.reset()
+	tags, err := s.step.Tags(s.inputs.scope)
+	if err != nil {
+		return // they depend on the run
+	}
+
+	req, _, err := s.run.labelChange(map[string]any{"Tags": tags, "ResourceIds": []string{}})
+	if err == nil {
+		s.noteProblem(s.run.checkGrantedLabels(req.Tags))
+	}
 }
 
 // addChildRunbook adds the runbook that the step starts, and returns the secrets that the step's hosts need.

@@ -13,14 +13,9 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
-	"fleet/node/spec/runbook"
 	"fleet/node/spec/tagkey"
 	"fleet/raftfsm/entry"
 )
-
-func setsLabels(step *runbook.Step) bool {
-	return step.Action == runbook.ActionTags || step.Inputs["Api"] == runbook.AddTags
-}
 
 // checkGrantedLabels finds the steps that would give a host secrets that their owner may not read.
 func checkGrantedLabels(work *standingWork, r *Report) {

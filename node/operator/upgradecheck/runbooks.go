@@ -100,7 +100,7 @@ func (w *runbookWalk) add(work command, v *fleet.DefinitionView, given map[strin
 		case step.Unreachable:
 		case step.SendsCommand():
 			w.reader.commands = append(w.reader.commands, &c)
-		case setsLabels(step):
+		case step.SetsLabels():
 			w.reader.labelSteps = append(w.reader.labelSteps, &c)
 		case step.Action == runbook.ActionRunbook:
 			if err := w.addChild(c); err != nil {

@@ -15,6 +15,18 @@ import (
 // callSettings are the inputs that configure the step itself. All others are fields of the request.
 var callSettings = []string{"Service", "Api", "PropertySelector", "DesiredValues"}
 
+// SetsLabels reports whether a step adds labels in every run.
+func (s *Step) SetsLabels() bool {
+	return s.Action == ActionTags || s.Inputs["Api"] == AddTags
+}
+
+// Tags returns the input Tags of a step that sets labels. Unlike Call, it needs no other input to be known.
+func (s *Step) Tags(scope Scope) (any, error) {
+	e := &evaluator{scope: scope}
+	tags := e.value(e.selectInput(s.Inputs, "Tags"))
+	return tags.Data, e.err
+}
+
 // Call returns the operation of an ActionAPI, ActionAssert or ActionWait step, and its request.
 // For ActionTags, that is AddTags with ResourceIds in place of ResourceId.
 func (s *Step) Call(scope Scope) (api string, request Value, err error) {
