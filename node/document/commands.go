@@ -86,7 +86,7 @@ func (r *resolver) resolveCommand(s *Step, input string, v any) (any, error) {
 	}
 
 	isPortable := actions.All[s.Action].ShellInputs[input] == actions.PortableCommand
-	canPaste := true
+	var quoted []string
 	for i, name := range m.names {
 		value := asText(r.values[name])
 		if !allowsVariable(places[i], value) {
@@ -97,16 +97,18 @@ func (r *resolver) resolveCommand(s *Step, input string, v any) (any, error) {
 		if isPortable && (!isLiteral || !isWords(value)) {
 			return nil, errUnsafeCommand(s, input, "{{ "+name+" }}", "in a script whose shell depends on the host")
 		}
-		canPaste = canPaste && isLiteral
+		if !isLiteral {
+			quoted = append(quoted, name)
+		}
 	}
 	if err := r.followCommandValues(s, input, script, m); err != nil {
 		return nil, err
 	}
 
-	if canPaste {
+	if len(quoted) == 0 {
 		return pasted, nil
 	}
-	r.quoted = true
+	r.noteQuoted(s, quoted...)
 	return r.withAssignments(script, m), nil
 }
 

@@ -226,3 +226,15 @@ func TestLintOfCommands(t *testing.T) {
 		}
 	}
 }
+
+func TestQuotedValuesAreNamed(t *testing.T) {
+	d := commandDocument(t, ActionCron, cronInputs("backup {{ W }} {{ V }}"))
+
+	got := Warnings(d, map[string][]string{"V": {"a; b"}})
+	if len(got) != 1 || !strings.HasPrefix(got[0], "step s: the value of {{ V }} contains shell syntax") {
+		t.Errorf("got the warnings %q, want one about V", got)
+	}
+	if got := Warnings(d, map[string][]string{"V": {"plain"}}); len(got) != 0 {
+		t.Errorf("got the warnings %q for an ordinary value", got)
+	}
+}

@@ -10,11 +10,35 @@ import (
 	"fleet/node/fleet"
 )
 
+// A QuotedValue is a reference whose value a step gets as text, and release 0.5.0 would run as code.
+type QuotedValue struct {
+	Step string
+	Name string // as referenced: a parameter of the document, or ssm:NAME
+}
+
+// String describes the difference. It does not include the value.
+func (q QuotedValue) String() string {
+	return fmt.Sprintf("step %s: the value of {{ %s }} contains shell syntax. It is passed as text, and hosts before 0.6.0 reject it", q.Step, q.Name)
+}
+
+func (r *resolver) noteQuoted(s *Step, names ...string) {
+	for _, name := range names {
+		if q := (QuotedValue{s.Name, name}); !slices.Contains(r.quoted, q) {
+			r.quoted = append(r.quoted, q)
+		}
+	}
+}
+
+// QuotedValues lists the values for which a command with these bound parameters needs MarkQuoting.
+func QuotedValues(d *Document, parameters map[string][]string) ([]QuotedValue, error) {
+	return quotedValues(d, parameters, CarriedBy(parameters))
+}
+
 // MarkQuoting returns a command's bound parameters, with QuotingNeedsUpgrade if it needs that. It fails
 // if a value is unsafe even on a host that quotes it.
 func MarkQuoting(d *Document, parameters map[string][]string) (map[string][]string, error) {
-	needed, err := needsQuoting(d, parameters, CarriedBy(parameters))
-	if err != nil || !needed {
+	quoted, err := QuotedValues(d, parameters)
+	if err != nil || len(quoted) == 0 {
 		return parameters, err
 	}
 
@@ -27,24 +51,24 @@ func MarkQuoting(d *Document, parameters map[string][]string) (map[string][]stri
 // RequireQuotingMarker fails if a command lacks what MarkQuoting adds. Its sender may have left the
 // marker out on purpose. The parameters must have passed ExecutionSeconds.
 func RequireQuotingMarker(d *Document, parameters map[string][]string) error {
-	needed, err := needsQuoting(d, parameters, CarriedBy(parameters))
-	if err != nil || !needed || len(parameters[QuotingNeedsUpgrade]) > 0 {
+	quoted, err := QuotedValues(d, parameters)
+	if err != nil || len(quoted) == 0 || len(parameters[QuotingNeedsUpgrade]) > 0 {
 		return err
 	}
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "a value contains shell syntax, which hosts before release 0.6.0 would run as code").
 		WithHint("upgrade this client, or use only letters, digits and %s in the value", safePunctuation)
 }
 
-// needsQuoting reports whether Resolve gives an unsafe result for a document, or for one that it runs.
+// quotedValues lists the values for which Resolve is unsafe, in a document and in those that it runs.
 // Validation has limited their nesting.
-func needsQuoting(d *Document, parameters map[string][]string, find Find) (bool, error) {
+func quotedValues(d *Document, parameters map[string][]string, find Find) ([]QuotedValue, error) {
 	r := hostResolver(d, parameters, find)
 	steps, _, err := r.resolve()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 
-	needed := r.quoted
+	quoted := r.quoted
 	for i := range steps {
 		s := &steps[i]
 		if !slices.ContainsFunc(platforms, s.appliesTo) {
@@ -55,11 +79,11 @@ func needsQuoting(d *Document, parameters map[string][]string, find Find) (bool,
 			continue
 		}
 
-		nestedNeeds, err := needsQuoting(nested, call.Parameters, find)
+		more, err := quotedValues(nested, call.Parameters, find)
 		if err != nil {
-			return false, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(call.Path), err)
+			return nil, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(call.Path), err)
 		}
-		needed = needed || nestedNeeds
+		quoted = append(quoted, more...)
 	}
-	return needed, nil
+	return quoted, nil
 }

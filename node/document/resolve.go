@@ -124,8 +124,8 @@ type resolver struct {
 
 	escapeJSON bool // set while substituting into the text of a JSON object
 
-	quotes bool // also keep those values from running as code that release 0.5.0 would run
-	quoted bool // there was such a value
+	quotes bool          // also keep those values from running as code that release 0.5.0 would run
+	quoted []QuotedValue // those values
 
 	findErr  error    // first lookup error in resolver.storedListElements
 	warnings []string // about the current step

@@ -44,7 +44,9 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 	}
 
 	if len(marks.names) > 0 {
-		r.quoted = r.quoted || imitatesMark
+		if imitatesMark {
+			r.noteQuoted(s, marks.names[0])
+		}
 		if err := r.insertVariables(s, out, marks, sh); err != nil {
 			return nil, err
 		}

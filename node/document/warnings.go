@@ -36,6 +36,11 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 		}
 	}
 
+	quoted, _ := QuotedValues(d, parameters) // MarkQuoting has reported any error
+	for _, q := range quoted {
+		all = append(all, q.String())
+	}
+
 	// If the operator asked only for a check, warn about the steps that do not honor that.
 	if AsksForCheck(parameters) {
 		for _, f := range Inspect(d, parameters).Unchecked {

@@ -16,6 +16,8 @@ var plainWording = strings.NewReplacer(
 	"it was not begun: ", "not started: ",
 	"failed or fell silent in their turn", "failed or stopped responding",
 
+	`the document has no parameter "FleetQuotingNeedsUpgrade"`, "upgrade this host: it would run a value with shell syntax as code",
+
 	reasonPlatformPrecondition+"Linux]", "skipped: it runs only on Linux",
 	reasonPlatformPrecondition+"MacOS]", "skipped: it runs only on macOS",
 	reasonPlatformPrecondition+"Windows]", "skipped: it runs only on Windows",

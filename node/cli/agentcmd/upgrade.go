@@ -261,7 +261,7 @@ func showStandingWork(env *cmdenv.Env, r upgradecheck.Report) {
 		env.WarningLines([]fleet.Warning{{Message: "not checked whether the upgrade stops " + gap.Message, Remedy: gap.Remedy}})
 	}
 	if len(r.Stops)+len(r.Changes)+len(r.NotChecked) == 0 {
-		env.Notes([]string{"the new release denies no window, association or runbook"})
+		env.Notes([]string{"the upgrade stops no window, association or runbook"})
 	}
 }
 

@@ -52,7 +52,10 @@ func originalSender(v state.View, c *fleet.Command) (*fleet.Operator, error) {
 }
 
 // addedByVoters are the parameters that a command of an execution can have without its owner's permission.
-var addedByVoters = []string{"Baselines", "WatchServices", document.Association, document.CheckNeedsUpgrade, document.PackageCheckNeedsUpgrade}
+var addedByVoters = []string{
+	"Baselines", "WatchServices", document.Association,
+	document.CheckNeedsUpgrade, document.PackageCheckNeedsUpgrade, document.QuotingNeedsUpgrade,
+}
 
 // permittedHosts returns a test for the enrolled hosts to which sender may send c.
 func permittedHosts(v state.View, sender *fleet.Operator, c *fleet.Command) func(fleet.NodeID) bool {

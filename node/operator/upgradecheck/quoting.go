@@ -12,11 +12,10 @@ import (
 	"fleet/node/spec/folder"
 )
 
-var errQuoted = errors.New("a value with shell syntax will reach a command as text, and hosts before 0.6.0 will reject it")
-
 // checkQuotedValues finds the commands with a value that will be quoted, or rejected where that is unsafe.
 func checkQuotedValues(work *standingWork, r *Report) {
-	const remedy = "if the value is meant as code, give its parameter interpolationType: text; then store the document and the work again"
+	const remedy = "if the value is meant as code, move it into the document, or give its parameter interpolationType: text, " +
+		"which lets whoever sets it run any command; then store the document and the work again"
 
 	for _, c := range work.commands {
 		req, doc, err := c.bind()
@@ -27,12 +26,12 @@ func checkQuotedValues(work *standingWork, r *Report) {
 			continue
 		}
 
-		marked, err := document.MarkQuoting(doc, req.Parameters)
-		switch {
-		case err != nil:
+		quoted, err := document.QuotedValues(doc, req.Parameters)
+		if err != nil {
 			r.addStop(c, err, remedy)
-		case marked[document.QuotingNeedsUpgrade] != nil:
-			r.addChange(c, errQuoted, remedy)
+		}
+		for _, value := range quoted {
+			r.addChange(c, errors.New(value.String()), remedy)
 		}
 	}
 }
