@@ -123,6 +123,9 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Data != "" {
 		fmt.Fprintf(env.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
 	}
+	for _, p := range r.Holds {
+		fmt.Fprintf(env.Err, "removes  %s, which holds back the versions that fleet patch undo reverted\n", p)
+	}
 	if len(r.Kept) > 0 {
 		fmt.Fprintf(env.Err, "keeps    the other files in %s: %s\n", r.Data, display.EscapeCell(operator.Some(r.Kept)))
 	}

@@ -301,6 +301,11 @@ func (w *worker) drainAndInstall(ctx context.Context, open *Run) error {
 		patches = patchesLeftToInstall(patches, w.found.Packages)
 	}
 
+	// Another tool may be waiting for the package manager's lock, so block the versions first.
+	if len(w.order.Undo) > 0 {
+		w.block(w.heldVersions())
+	}
+
 	w.installAll(ctx, patches)
 	w.record(context.WithoutCancel(ctx), open)
 	return errors.Join(context.Cause(ctx), w.saved.save(w.order.Dir))

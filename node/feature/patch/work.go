@@ -152,6 +152,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, errors.New("undo is not supported on Windows")
 	}
 	w.releaseHolds()
+	defer w.syncBlocks()
 
 	w.resumeOrFinishOpenRun(ctx)
 

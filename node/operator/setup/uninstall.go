@@ -16,6 +16,8 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/system/config"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 	"fleet/node/system/service"
 )
 
@@ -43,6 +45,7 @@ type Removal struct {
 	Kept    []string // the entries in Data that fleet did not create
 	Mounted []string // after Apply, fleet's entries that remain because of a mount
 	Config  string   // file to be removed; "" keeps it
+	Holds   []string // files that keep the package manager from installing undone versions
 }
 
 // PlanRemoval finds what to remove: the service, and with purge also the data and
@@ -76,6 +79,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	// A directory without an enrolled host may not be fleet's, so it is never purged.
 	if r.Host != nil {
 		r.Data = cfg.DataDir
+		r.Holds = pkgmanager.BlockFiles(new(pkgtool.Tools))
 		_, r.Kept, err = enrollment.Contents(r.Data)
 		if err != nil {
 			return nil, err
@@ -174,6 +178,13 @@ func (r *Removal) Apply(ctx context.Context) error {
 	if r.Manager != nil {
 		if err := r.Manager.Uninstall(ctx); err != nil {
 			return err
+		}
+	}
+
+	// The holds go before the data, without which a repeated purge would not look for them.
+	for _, path := range r.Holds {
+		if err := pkgtool.RemoveIfExists(path); err != nil {
+			return fmt.Errorf("remove the holds on undone versions: %w", err)
 		}
 	}
 

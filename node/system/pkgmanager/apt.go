@@ -128,6 +128,12 @@ func (a *apt) Inspect(ctx context.Context) (*patchscan.Found, error) {
 
 // policies returns the policy of each package, in the same order.
 func (a *apt) policies(ctx context.Context, packages []patchspec.Package, options ...string) ([]policy, error) {
+	restore, err := a.ignoreBlocks()
+	if err != nil {
+		return nil, err
+	}
+	defer restore()
+
 	args := slices.Concat([]string{"apt-cache"}, options, []string{"policy"})
 	for _, p := range packages {
 		args = append(args, p.Name+":"+p.Arch)

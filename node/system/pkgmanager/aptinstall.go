@@ -52,6 +52,12 @@ func requestPins(req InstallRequest) []byte {
 func (a *apt) runInstall(
 	ctx context.Context, req InstallRequest, run func(context.Context, ...string) error, options ...string,
 ) error {
+	restore, err := a.ignoreBlocks()
+	if err != nil {
+		return err
+	}
+	defer restore()
+
 	hostPreferences, err := a.config(ctx, "Dir::Etc::preferences/f")
 	if err != nil {
 		return err

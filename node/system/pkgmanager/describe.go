@@ -121,6 +121,9 @@ func (s *aptSharer) describe(ctx context.Context, d *exportspec.Description) err
 		if extension := filepath.Ext(path); extension != "" && extension != ".pref" {
 			continue // apt ignores it
 		}
+		if path == s.Path(aptBlockFile) {
+			continue // the bundle must have the version if its hold is released
+		}
 		if text := strings.TrimSpace(readWithoutComments(path)); text != "" {
 			d.Preferences += text + "\n\n"
 		}

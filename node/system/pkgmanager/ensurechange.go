@@ -21,6 +21,14 @@ func (e *Ensurer) Change(ctx context.Context, action string, names []patchspec.N
 		return nil, nil
 	}
 
+	if e.apt != nil { // checkSteps rejects an undone version, and gives the reason
+		restore, err := e.apt.ignoreBlocks()
+		if err != nil {
+			return nil, err
+		}
+		defer restore()
+	}
+
 	c := &packageChange{ensurer: e, action: action, names: names}
 	err = pkgtool.RetryWhileLocked(ctx, func() error { return c.attempt(ctx) })
 	if c.started {

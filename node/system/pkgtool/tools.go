@@ -80,7 +80,11 @@ var batchEnv = []string{
 	"APT_LISTBUGS_FRONTEND=none",
 	"NEEDRESTART_MODE=l",
 	"NEEDRESTART_SUSPEND=1",
+	IgnoreHoldsVariable + "=1",
 }
+
+// IgnoreHoldsVariable turns off the dnf plugin that hides undone versions from other tools.
+const IgnoreHoldsVariable = "FLEET_IGNORE_UNDO_HOLDS"
 
 const (
 	MaxRead    = 64 << 20 // bytes of a program's output that are read
