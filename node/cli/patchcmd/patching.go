@@ -56,6 +56,8 @@ func (p *patchView) printPlan() error {
 		return err
 	}
 
+	p.writePlanSizes(p.env.Err) // scripts parse stdout
+
 	// This table is a warning, so it goes to stderr.
 	p.writeHostTable(p.env.Err, []string{"CANNOT BE UNDONE", "REASON"}, irreversibleRows)
 	return nil

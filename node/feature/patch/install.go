@@ -52,6 +52,10 @@ func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", pkgmanager.ErrScanOnly, w.windowsUpdate.Source.Catalogue)
 	}
 
+	if err := checkPlanFits(w.report.Plan); err != nil {
+		return nil, fmt.Errorf("nothing was installed: %w", err)
+	}
+
 	patches = w.fetchPatches(ctx, patches)
 	if len(patches) == 0 && !w.shouldReboot() {
 		w.applyFailures()
@@ -177,11 +181,11 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	rebootRequested := open.Restarts // by an earlier worker, which has completed stages 2 to 4
 	if !rebootRequested {
 		if err := w.drainAndInstall(ctx, open); err != nil {
-			return false, w.finishInstall(ctx, err)
+			return false, w.finishUnscanned(ctx, open, err)
 		}
 	}
 	if err := w.scan(ctx); err != nil {
-		return false, w.finishInstall(ctx, err)
+		return false, w.finishUnscanned(ctx, open, err)
 	}
 	if w.windowsUpdate != nil {
 		w.verifyUpdates(open)
@@ -199,6 +203,34 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 		return false, w.finishInstall(ctx, err)
 	}
 	return true, nil
+}
+
+// finishUnscanned ends a run that failed before it could scan its result, as on a full disk. The report
+// is still that of the plan, so it is corrected from the package database.
+func (w *worker) finishUnscanned(ctx context.Context, open *Run, cause error) error {
+	if !open.Ready || w.found == nil || w.windowsUpdate != nil {
+		return w.finishInstall(ctx, cause)
+	}
+
+	packages, err := w.manager.Installed(context.WithoutCancel(ctx))
+	if err != nil {
+		w.note("the patches are listed as they were before the installation: %v", err)
+		return w.finishInstall(ctx, cause)
+	}
+	w.saved.markUnfinished(packages)
+
+	var left []patchspec.Patch
+	for _, p := range w.report.Patches {
+		if p.State == patchspec.Missing && patchspec.HasInstalled(packages, p.Target()) {
+			w.report.Counts[patchspec.Missing]--
+			w.report.Counts[patchspec.Installed]++
+		} else {
+			left = append(left, p)
+		}
+	}
+	w.report.Patches = left
+	w.applyFailures()
+	return w.finishInstall(ctx, cause)
 }
 
 // requestReboot saves that the run is about to reboot. If that fails, the host must not reboot: the

@@ -57,6 +57,13 @@ func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	}
 	w.report.Plan = plan
 
+	if w.order.Operation == patchspec.Install || w.order.JSON {
+		w.planSpace(ctx, plan)
+	}
+	if err := checkPlanFits(plan); err != nil && w.order.Operation == patchspec.Scan {
+		w.failWholePlan(plan, patches, err)
+	}
+
 	if w.mayPlanReboot(patches) {
 		expected, err := w.predictRebootReasons(ctx, plan.Steps)
 		if err != nil {
@@ -65,6 +72,14 @@ func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 		plan.Reboot = slices.Concat(w.report.Reboot, expected)
 	}
 	return patches, context.Cause(ctx)
+}
+
+// failWholePlan reports that an installation would refuse to start, and so fail all its patches.
+func (w *worker) failWholePlan(plan *patchspec.Plan, patches []patchspec.Patch, why error) {
+	w.note("an installation would change nothing: %v", why)
+	for _, p := range patches {
+		plan.Fails = append(plan.Fails, p.Name)
+	}
 }
 
 // reportDependencies lists the packages that steps install although they were not requested.

@@ -17,6 +17,24 @@ type Plan struct {
 
 	// Irreversible has the steps that a later undo could not revert, and why. Only a scan sets it.
 	Irreversible []Step `json:"Irreversible,omitempty"`
+
+	// Size is nil if nothing is installed, if the host's package manager is not apt or dnf, and for a
+	// scan whose plan no client shows.
+	Size *PlanSize `json:"Size,omitempty"`
+}
+
+// PlanSize estimates the disk space of a plan, in bytes.
+type PlanSize struct {
+	Download int64      `json:"Download"`
+	Growth   int64      `json:"Growth"` // of the installed packages; negative if they shrink
+	Disks    []DiskNeed `json:"Disks,omitempty"`
+}
+
+// DiskNeed is the space that an installation needs on one file system while it runs, in bytes.
+type DiskNeed struct {
+	Path   string `json:"Path"` // the mount point
+	Needed int64  `json:"Needed"`
+	Free   int64  `json:"Free"`
 }
 
 // Step is one change to the package database.

@@ -20,6 +20,7 @@ import (
 type apt struct {
 	*pkgtool.Tools
 	codename string // the host's release, such as bookworm
+	archives string // replaces the host's directory for downloads; may be empty
 
 	killedScript error // the latest failure for which IsKilledScript holds, if any
 }

@@ -34,6 +34,7 @@ const aptOld = "/old/Packages"
 // newAptSharer replaces the options of a, so that it keeps its lists and caches in dir.
 func newAptSharer(a *apt, dir string) *aptSharer {
 	s := &aptSharer{apt: a, dir: dir}
+	a.archives = dir + "/archives"
 	s.resetOptions()
 	return s
 }
@@ -43,7 +44,7 @@ func (s *aptSharer) resetOptions() {
 	options := []string{
 		"-o", "Dir::State::lists=" + s.dir + "/lists",
 		"-o", "Dir::Cache=" + s.dir,
-		"-o", "Dir::Cache::archives=" + s.dir + "/archives",
+		"-o", "Dir::Cache::archives=" + s.archives,
 	}
 	s.Options = map[string][]string{"apt-get": options, "apt-cache": options}
 }
