@@ -230,7 +230,9 @@ Description: test
 `
 
 // build adds the package NAME=VERSION to the mirror's pool, and returns its file and index entry.
+// Its dependencies can follow a semicolon.
 func (h aptHost) build(spec string) (file, entry string) {
+	spec, depends, _ := strings.Cut(spec, ";")
 	name, version, ok := strings.Cut(spec, "=")
 	if !ok {
 		h.ts.Fatalf("invalid package %q: expected NAME=VERSION", spec)
@@ -238,6 +240,9 @@ func (h aptHost) build(spec string) (file, entry string) {
 
 	tree := "build/" + spec
 	control := fmt.Sprintf(debControl, name, version)
+	if depends != "" {
+		control += "Depends: " + depends + "\n"
+	}
 	h.write(tree+"/DEBIAN/control", control)
 	h.write(tree+"/opt/"+name, version+"\n")
 

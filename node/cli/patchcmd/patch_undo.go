@@ -110,6 +110,7 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	// What cannot be undone sets the exit code. The rest is still undone.
 	exitStatus := p.reportUndoProblems()
+	p.adviseSiblings(undo)
 	p.warnOfOtherRuns(undo)
 	p.warnOfEarlyStop(undo)
 
@@ -152,6 +153,23 @@ func (p *patchView) reportUndoProblems() (exitStatus error) {
 		p.warnOfUnrepairedPackages(h)
 	}
 	return exitStatus
+}
+
+// adviseSiblings prints the command that also reverts the packages without which --only cannot work.
+func (p *patchView) adviseSiblings(u *patching.Undo) {
+	hostsBySiblings := map[string][]string{}
+	for _, h := range p.Sorted() {
+		if hasIrreversibleChanges(h) && len(h.Report.Plan.Siblings) > 0 {
+			siblings := strings.Join(h.Report.Plan.Siblings, ",")
+			hostsBySiblings[siblings] = append(hostsBySiblings[siblings], h.Name)
+		}
+	}
+
+	for _, siblings := range slices.Sorted(maps.Keys(hostsBySiblings)) {
+		hosts := cmdenv.ShellWord(nodeset.Fold(hostsBySiblings[siblings]))
+		only := cmdenv.ShellWord(patchflags.Opt.Only.Get(p.c) + "," + siblings)
+		p.env.Say(fmt.Sprintf("some packages can go back only together; to undo them, run: fleet patch undo %.8s %s --only %s", u.Run.RunId, hosts, only))
+	}
 }
 
 // warnOfOtherRuns names the hosts that keep an undone update, because another run installed it.

@@ -168,7 +168,7 @@ func (w *worker) checkStepPolicy(s *patchspec.Step, asked bool) error {
 
 	switch {
 	case w.keepsUpgradeOf(s.Name):
-		return fmt.Errorf("it would %s; to undo both, add %s to --only", s, t.Name)
+		return fmt.Errorf("it would %s, which --only leaves out", s)
 	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
 		s.Reason = "dependency" // an undo may restore any version from before the undone run
 	case s.Action == patchspec.Downgrade:
@@ -198,6 +198,8 @@ func (w *worker) checkRemovalPolicy(s *patchspec.Step) error {
 	case patchspec.MatchesList(w.order.Removable, t, nil):
 		s.Reason = "conflict"
 		return nil
+	case len(w.order.Undo) > 0: // an undo has no --allow-remove
+		return fmt.Errorf("it would %s; remove or downgrade that package by hand, and undo again", s)
 	}
 
 	for _, u := range w.found.Updates[t.ID()] {

@@ -34,6 +34,10 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 	// selectFeasible stores the reason in w.failures.
 	patches := w.selectFeasible(ctx, wanted, w.planner(ctx, plan))
 
+	if len(w.order.UndoOnly) > 0 {
+		w.adviseSiblings(ctx, plan, wanted, patches)
+	}
+
 	// Plan again without the downgrades that would not restore all their files.
 	if taken := w.findFileTakeovers(ctx, plan); len(taken) > 0 {
 		maps.Copy(w.failures, taken)

@@ -18,6 +18,9 @@ type Plan struct {
 	// Irreversible has the steps that a later undo could not revert, and why. Only a scan sets it.
 	Irreversible []Step `json:"Irreversible,omitempty"`
 
+	// Siblings are the package names that an undo must also select, so that it can revert more of Kept.
+	Siblings []string `json:"Siblings,omitempty"`
+
 	// Size is nil if nothing is installed, if the host's package manager is not apt or dnf, and for a
 	// scan whose plan no client shows.
 	Size *PlanSize `json:"Size,omitempty"`
