@@ -267,7 +267,7 @@ func (d *dnf) simulate(ctx context.Context, req InstallRequest, installed []patc
 	if err != nil && !declined {
 		return nil, err
 	}
-	return parseTransaction(out, installed)
+	return parseDnfTransaction(ctx, d.Tools, out, installed)
 }
 
 func (d *dnf) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {

@@ -79,7 +79,7 @@ func removalSteps(rows []tableRow, gone map[patchspec.Target]bool) (steps []patc
 			continue
 		case addsNewerVersion(rows, r.Target):
 			// A kernel is installed beside its older versions, of which only a limited number are kept.
-			remove(r.Target, "old version beyond installonly_limit")
+			remove(r.Target, oldKernelReason)
 		default:
 			const noReason = ""
 			remove(r.Target, noReason)

@@ -209,7 +209,7 @@ func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
 		}
 	}
 	if tx.apt == nil {
-		return parseTransaction(out, tx.installed)
+		return parseDnfTransaction(ctx, tx.Tools, out, tx.installed)
 	}
 
 	native, err := tx.apt.config(ctx, "APT::Architecture")
