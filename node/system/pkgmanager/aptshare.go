@@ -192,8 +192,8 @@ func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[p
 func (s *aptSharer) Locate(_ context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
 	lists := slices.Concat(pkgtool.MatchingFiles(s.dir+"/lists/*_Packages"), pkgtool.MatchingFiles(s.dir+aptOld))
 	for _, path := range lists {
-		readErr := readPackages(path, wanted, func(l Location, _ string) {
-			l.Path = s.dir + "/archives/" + l.Path
+		readErr := readPackages(path, wanted, func(l Location, stanza string) {
+			l.Path = s.dir + "/archives/" + debFileOf(pkgtool.ParseFields(stanza))
 			all = append(all, l)
 		})
 		err = cmp.Or(err, readErr) // keep the first error, and still search the other lists

@@ -20,6 +20,7 @@ func CachedFile(t *pkgtool.Tools, v patchspec.Target) string {
 	rpm := "/*/packages/" + RPMLabel(v) + ".rpm"
 	patterns := []string{
 		"/var/cache/apt/archives/" + debFile(v),
+		"/var/cache/apt/archives/" + strings.TrimSuffix(debFile(v), ".deb") + "v[0-9]*.deb", // see debFileOf
 		dnfCache + rpm,
 		"/var/cache/dnf" + rpm,
 		"/var/cache/libdnf5" + rpm,
@@ -47,6 +48,19 @@ func debFile(t patchspec.Target) string {
 	quote := strings.NewReplacer("_", "%5f", ":", "%3a").Replace
 	return quote(t.Name) + "_" + quote(t.Version) + "_" + quote(t.Arch) + ".deb"
 }
+
+// debFileOf is debFile for a stanza of a package list. If the package is built for a variant of its
+// architecture, such as amd64v3, apt names the file after that.
+func debFileOf(fields map[string]string) string {
+	arch := fields["Architecture"]
+	if variant := fields["Architecture-Variant"]; debVariant.MatchString(variant) {
+		arch = variant
+	}
+	return debFile(patchspec.Target{Name: fields["Package"], Arch: arch, Version: fields["Version"]})
+}
+
+// debVariant matches the variants that are safe in a file name.
+var debVariant = lazyregexp.New(`^[a-z0-9][a-z0-9.-]*$`)
 
 // DebReplaces returns the Replaces field of an installed deb.
 func DebReplaces(ctx context.Context, t *pkgtool.Tools, deb patchspec.Target) (string, error) {

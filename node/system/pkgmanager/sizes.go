@@ -70,7 +70,7 @@ func (a *apt) measure(ctx context.Context, sizes *Sizes, wanted []patchspec.Targ
 		if err != nil {
 			continue // an installed package
 		}
-		if _, err := os.Stat(sizes.Cache + "/" + debFile(t)); err != nil {
+		if _, err := os.Stat(sizes.Cache + "/" + debFileOf(fields)); err != nil {
 			sizes.Download[t] = size
 		}
 	}
