@@ -183,8 +183,9 @@ func (w *worker) markPending() {
 }
 
 // unmergedConfigFiles returns the new configuration files that packages installed next to locally modified ones.
+// A file with the extension .dpkg-new is not one: dpkg renames it when it configures its package.
 func unmergedConfigFiles(dir string) (files []string) {
-	extensions := []string{".dpkg-dist", ".dpkg-new", ".ucf-dist", ".rpmnew"}
+	extensions := []string{".dpkg-dist", ".ucf-dist", ".rpmnew"}
 	_ = filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error { //nolint:errcheck // what cannot be read is not listed
 		if err == nil && !d.IsDir() && slices.Contains(extensions, filepath.Ext(path)) {
 			files = append(files, path)
