@@ -114,6 +114,9 @@ func (p *Part) Run(ctx context.Context) error {
 	}
 
 	p.updateSupportWarnings()
+	if err := blockEarlierHolds(ctx, &pkgtool.Tools{Log: io.Discard, Root: p.root}, p.dir()); err != nil {
+		log.Warn("failed to keep other tools from installing undone versions; the next scan tries again", "err", err)
+	}
 
 	var closed time.Time // the mtime of a state file with nothing to finish
 	for sleep.For(ctx, pause) {

@@ -4,10 +4,12 @@ package patch
 // This file keeps the package manager's list of blocked versions in step with the holds.
 
 import (
+	"context"
 	"slices"
 
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // heldVersions lists the undone versions, and the earlier updates that their holds cover.
@@ -44,7 +46,7 @@ func (w *worker) syncBlocks() {
 
 	held := w.heldVersions()
 	if w.found != nil {
-		held = slices.DeleteFunc(held, func(t patchspec.Target) bool { return patchspec.HasInstalled(w.found.Packages, t) })
+		held = withoutInstalled(held, w.found.Packages)
 	}
 	w.block(held)
 }
@@ -59,4 +61,38 @@ func (w *worker) block(versions []patchspec.Target) {
 	case err != nil:
 		w.note("other tools may install the undone versions: %v", err)
 	}
+}
+
+// blockEarlierHolds blocks the versions that a release without blocks put on hold. The agent calls it
+// when it starts, because the host may not be scanned before another tool upgrades it.
+func blockEarlierHolds(ctx context.Context, t *pkgtool.Tools, dir string) error {
+	saved, err := Load(dir)
+	if err != nil || len(saved.undoneVersions()) == 0 || len(pkgmanager.BlockFiles(t)) > 0 {
+		return err
+	}
+
+	release, err := awaitLock(ctx, dir, "", 0)
+	if err != nil {
+		return err // the order that has the lock blocks the versions itself
+	}
+	defer release()
+
+	w := &worker{tools: t}
+	w.saved, err = Load(dir) // an order may have released holds in the meantime
+	if err != nil {
+		return err
+	}
+	manager, _, err := pkgmanager.Open(t)
+	if err != nil {
+		return err
+	}
+	packages, err := manager.Installed(ctx)
+	if err != nil {
+		return err
+	}
+	return pkgmanager.BlockVersions(t, withoutInstalled(w.heldVersions(), packages))
+}
+
+func withoutInstalled(versions []patchspec.Target, packages []patchspec.Package) []patchspec.Target {
+	return slices.DeleteFunc(versions, func(t patchspec.Target) bool { return patchspec.HasInstalled(packages, t) })
 }

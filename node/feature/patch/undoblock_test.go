@@ -115,3 +115,16 @@ func TestUnboundHoldIsReported(t *testing.T) {
 
 	wantPart(t, fmt.Sprint(r.Notes), "other tools may install the undone versions")
 }
+
+// An upgraded agent finds a hold of the earlier release, and blocks its version before any scan.
+func TestAgentBlocksEarlierHolds(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	h := newAptHost(t, "app 1", "tool 1")
+	h.security("app 2", "tool 2")
+	h.write("/state/state.json", `{"Undone": {"app.all": "2"}}`)
+
+	testcheck.NoError(t, blockEarlierHolds(t.Context(), h.Tools, h.Path("/state")))
+
+	same(t, "after apt's upgrade", h.upgradeWithoutFleet(aptUpgrade, debList), "app.all 1, tool.all 2")
+}
