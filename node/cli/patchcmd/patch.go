@@ -143,6 +143,7 @@ Examples:
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
 				Description: `With --packages, lists the packages that installations changed in the last year.
+Changes by other tools appear after the host's next scan, with the command "outside".
 
 Examples:
   fleet patch history

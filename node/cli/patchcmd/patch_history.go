@@ -75,7 +75,7 @@ func usesLikeOrVia(command ssm.Command) bool {
 	return len(command.Parameters["Like"]) > 0 || len(command.Parameters["Via"]) > 0
 }
 
-// packageHistory lists the packages that patching changed, on some hosts or all.
+// packageHistory lists the packages that patching or other tools changed, on some hosts or all.
 func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts []string) error {
 	var since time.Time
 	if opt.Since.IsSet(c) {
@@ -93,7 +93,7 @@ func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts [
 		limit = opt.Limit.Get(c)
 	}
 
-	history, err := patching.Changes(c.Context, api, hosts, since, limit)
+	history, err := patching.AllChanges(c.Context, api, hosts, since, limit)
 	if err != nil {
 		return err
 	}
@@ -107,10 +107,11 @@ func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts [
 	table := display.NewTable("TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR", "COMMAND")
 	for _, change := range history.Changes {
 		names = append(names, change["Package"])
+		command := fmt.Sprintf("%.8s", change["CommandId"]) // "patch undo" and "patch report" accept this prefix
 		table.Add(
 			change["Time"], change["Host"], change["Package"], change["Action"],
 			change["OldVersion"], change["NewVersion"], change["Result"], change["Reboot"], change["Operator"],
-			fmt.Sprintf("%.8s", change["CommandId"]), // "patch undo" and "patch report" accept this prefix
+			cmdenv.FirstOf(command, "outside"),
 		)
 	}
 	return env.Print(c, cmdenv.Result{Value: history, Names: names, Table: table.Write})

@@ -314,6 +314,10 @@ func (w *worker) rememberInstalledPackages(ctx context.Context, open *Run) error
 	if err != nil {
 		return err
 	}
+	if w.windowsUpdate == nil {
+		w.recordOutsideChanges(packages)
+	}
+	w.saved.Known = nil // the scan after the installation starts afresh
 	open.Before = patchspec.PackageLines(packages)
 	return nil
 }

@@ -3,6 +3,7 @@ package patch
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -161,8 +162,8 @@ func (p changes) Collect(context.Context) (inventoryspec.Content, error) {
 	}
 
 	rows := []inventoryspec.PatchChange{}
-	for _, c := range s.Changes {
-		if c.Incomplete() {
+	for _, c := range slices.Concat(s.Changes, s.Outside) {
+		if c.Incomplete() && c.Command != "" { // only a run records a reboot
 			continue
 		}
 		if c.Action == "" {

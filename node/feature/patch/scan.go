@@ -73,6 +73,7 @@ func (w *worker) scan(ctx context.Context) error {
 	f.Product = w.product
 	w.report.Product = w.product
 	w.found = f
+	w.recordOutsideChanges(f.Packages)
 
 	// Add what the package manager does not know, from the saved state and the order.
 	w.saved.markUnfinished(f.Packages)

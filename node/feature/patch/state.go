@@ -22,6 +22,11 @@ type Saved struct {
 	Changes []patchspec.Change  `json:"Changes,omitempty"` // oldest first
 	Last    *patchspec.Report   `json:"Last,omitempty"`
 
+	// Outside has the changes that no patch run made, oldest first. They are found by comparing with
+	// Known, the packages at the last scan, which is nil while an installation changes them.
+	Outside []patchspec.Change `json:"Outside,omitempty"`
+	Known   []string           `json:"Known,omitempty"`
+
 	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // last installation that deferred a needed reboot
 
 	Fixes    map[string][]patchscan.KnownFix `json:"Fixes,omitempty"`    // by name.arch

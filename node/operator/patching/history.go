@@ -93,13 +93,24 @@ func (h *History) Notes() []string {
 // Changes returns the history of the hosts with some IDs, or of all hosts. A zero since or
 // limit does not restrict it. Command IDs select the changes that those commands made.
 func Changes(ctx context.Context, api *client.Client, hosts []string, since time.Time, limit int, commands ...string) (*History, error) {
+	condition := "ExecutionId <> ''"
+	if len(commands) > 0 {
+		condition = "ExecutionId IN (" + strings.Join(operator.Map(commands, query.Literal), ", ") + ")"
+	}
+	return changesWhere(ctx, api, condition, hosts, since, limit)
+}
+
+// AllChanges is like Changes, but also returns the changes that no patch run made. Those have no CommandId.
+func AllChanges(ctx context.Context, api *client.Client, hosts []string, since time.Time, limit int) (*History, error) {
+	return changesWhere(ctx, api, "true", hosts, since, limit)
+}
+
+// changesWhere returns the changes that meet an SQL condition.
+func changesWhere(ctx context.Context, api *client.Client, condition string, hosts []string, since time.Time, limit int) (*History, error) {
 	sql := `SELECT strftime('%Y-%m-%dT%H:%M:%SZ', Time) AS Time, node AS Host, Name || '.' || Architecture AS Package, Action, OldVersion, NewVersion,
-Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, Reason FROM patch_change c WHERE true`
+Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, Reason FROM patch_change c WHERE ` + condition
 	if len(hosts) > 0 {
 		sql += " AND node_id IN (" + strings.Join(operator.Map(hosts, query.Literal), ", ") + ")"
-	}
-	if len(commands) > 0 {
-		sql += " AND ExecutionId IN (" + strings.Join(operator.Map(commands, query.Literal), ", ") + ")"
 	}
 	if !since.IsZero() {
 		sql += " AND c.Time >= " + query.Literal(since.UTC().Format(time.DateTime))

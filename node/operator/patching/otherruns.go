@@ -22,7 +22,7 @@ import (
 const lastUpgradesSQL = `SELECT DISTINCT node, ExecutionId FROM (
 	SELECT node, ExecutionId, Action, Result, Name || '.' || Architecture || ' ' || NewVersion AS Line, max(Time)
 	FROM patch_change WHERE Name IN (%s) GROUP BY node_id, Name, Architecture
-) WHERE Action = 'upgrade' AND (Line IN (%s) OR Result = 'Failed') ORDER BY 1, 2`
+) WHERE ExecutionId <> '' AND Action = 'upgrade' AND (Line IN (%s) OR Result = 'Failed') ORDER BY 1, 2`
 
 // OtherInstallations finds the commands of other runs that installed the updates which a plan
 // reverts. It returns the names of the hosts that still have them, by command ID.
