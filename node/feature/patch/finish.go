@@ -65,6 +65,8 @@ func (w *worker) storeRunResult(open *Run, cause error) {
 	if open.Problem != "" {
 		w.saved.Trouble = open.Problem
 		w.saved.Unchecked = textlist.Union(w.saved.Unchecked, open.Services)
+		w.saved.MayVanish = textlist.Union(w.saved.MayVanish, open.MayVanish)
+		w.saved.WatchSeconds = max(w.saved.WatchSeconds, int(open.watchPeriod().Seconds()))
 	}
 }
 
@@ -110,7 +112,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	// The run was interrupted, and the services may still be starting. Only wait for them here:
 	// reportServicesStillDown checks them.
 	const noWatch = 0
-	if _, err := awaitServices(ctx, w.tools, open.Services, noWatch); err != nil {
+	if _, err := awaitServices(ctx, w.tools, open, noWatch); err != nil {
 		w.note("%v", err)
 	}
 	return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
@@ -127,7 +129,7 @@ func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
 
 	// The "after" script may keep the host drained if it is told that the installation failed, so
 	// clear the problem once the host is repaired.
-	down, err := w.servicesLeftDown(ctx)
+	down, err := w.servicesLeftDown(ctx, w.saved.recheckPeriod())
 	servicesUp := err == nil && len(down) == 0
 	packagesIntact := w.found != nil && w.report.Counts[patchspec.Failed] == 0
 	if servicesUp && packagesIntact {

@@ -22,7 +22,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/hookscript"
@@ -82,8 +81,7 @@ func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nothing was installed: %w", err)
 	}
-	open.Services, err = runningServices(ctx, w.tools)
-	if err != nil {
+	if err := w.rememberServices(ctx, open); err != nil {
 		return nil, err
 	}
 
@@ -258,8 +256,8 @@ func (w *worker) noteSkippedReboot() {
 func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 	w.noteEndOfSupport() // after a reboot, the report no longer has the notes of scanAndPlan
 	w.applyFailures()
-	watch := time.Duration(max(w.order.Watch, open.Watch)) * time.Second
-	stopped, watchErr := awaitServices(ctx, w.tools, open.Services, watch)
+	watch := open.watchPeriod()
+	stopped, watchErr := awaitServices(ctx, w.tools, open, watch)
 	w.report.Stopped = stopped
 
 	cause := errors.Join(watchErr, w.rebootProblem(open), w.undoProblem())

@@ -1,21 +1,25 @@
 package patch
 
+// This file checks that the services that ran before an installation are stable after it, and follows
+// those that are not until they recover or an operator accepts that they stay off.
+//
+// Report.Stopped lists them in the form of service.Problem: "nginx.service (failed)".
+
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"fleet/node/lib/sleep"
+	"fleet/node/lib/textlist"
 	"fleet/node/system/pkgtool"
 	"fleet/node/system/service"
 )
 
-// This file checks that the services that ran before an installation still run after it.
-//
-// A service that is down is described as in the report, with systemd's SubState: "nginx.service
-// (failed)" if systemd has given up on it, or "nginx.service (dead)" if it is merely stopped.
+const (
+	serviceStart = 90 * time.Second // how long a service may take to come back
+	maxRecheck   = 5 * time.Minute  // limits the period of a later check, for which a scan may have to wait
+)
 
 func serviceClient(t *pkgtool.Tools) service.Client {
 	return func(ctx context.Context, program string, args ...string) (string, error) {
@@ -23,165 +27,132 @@ func serviceClient(t *pkgtool.Tools) service.Client {
 	}
 }
 
-// runningServices returns the running services, or nil on a host without systemd.
-func runningServices(ctx context.Context, t *pkgtool.Tools) ([]string, error) {
-	if t.Find("systemctl") == "" {
-		return nil, nil
+// watchPeriod returns how long a run's services must run without a restart.
+func (r *Run) watchPeriod() time.Duration {
+	return time.Duration(max(r.Order.Watch, r.Watch)) * time.Second
+}
+
+// recheckPeriod returns how long a service that was down must run to count as recovered.
+func (s *Saved) recheckPeriod() time.Duration {
+	return min(time.Duration(s.WatchSeconds)*time.Second, maxRecheck)
+}
+
+// reportedServices returns the services that are down according to the last report.
+func (s *Saved) reportedServices() []string {
+	if s.Last == nil {
+		return nil
 	}
-	all, err := serviceClient(t).RunningServices(ctx)
+	return s.Last.Stopped
+}
+
+// rememberServices stores in a run which services it must preserve. A host without systemd has none.
+func (w *worker) rememberServices(ctx context.Context, open *Run) error {
+	if w.tools.Find("systemctl") == "" {
+		return nil
+	}
+	expected, looping, err := serviceClient(w.tools).Expect(ctx, open.watchPeriod())
 	if pkgtool.FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
-		return nil, nil
+		return nil
 	}
-	// A user's service manager comes and goes with their sessions.
-	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, "user@") }), err
-}
-
-const (
-	serviceStart = 90 * time.Second // how long a service may take to come back
-	servicePoll  = 2 * time.Second  // poll interval
-)
-
-// awaitServices waits until the named services have all run for stableFor without a restart,
-// and returns those that do not.
-func awaitServices(ctx context.Context, t *pkgtool.Tools, names []string, stableFor time.Duration) (stopped []string, err error) {
-	if len(names) == 0 {
-		return nil, nil
-	}
-
-	deadline := time.Now().Add(serviceStart + stableFor)
-	var healthySince time.Time // since when all services have been running
-	previousRestarts := map[string]string{}
-	for {
-		var restarts map[string]string
-		stopped, restarts, err = stoppedServices(ctx, t, names)
-		if err != nil {
-			return nil, err
-		}
-
-		// A service in a crash loop can be running at every poll, so compare its restart count.
-		for name, n := range restarts {
-			if old, ok := previousRestarts[name]; ok && old != n {
-				stopped = append(stopped, name+" (keeps restarting)")
-			}
-		}
-		previousRestarts = restarts
-
-		now := time.Now()
-		switch {
-		case len(stopped) > 0:
-			healthySince = time.Time{}
-		case healthySince.IsZero():
-			healthySince = now
-		}
-
-		stable := !healthySince.IsZero() && now.Sub(healthySince) >= stableFor
-		mayRecover := slices.ContainsFunc(stopped, func(s string) bool { return !strings.HasSuffix(s, "(failed)") })
-		allFailed := len(stopped) > 0 && !mayRecover
-		if stable || allFailed || now.After(deadline) {
-			slices.Sort(stopped)
-			return stopped, nil
-		}
-		if !sleep.For(ctx, servicePoll) {
-			return stopped, context.Cause(ctx)
-		}
-	}
-}
-
-func showUnits(ctx context.Context, t *pkgtool.Tools, names []string) (map[string]service.Unit, error) {
-	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
-	return serviceClient(t).ShowAll(ctx, properties, names)
-}
-
-// stoppedServices returns the named services that are down, as "NAME (STATE)", and how often
-// each has restarted.
-func stoppedServices(
-	ctx context.Context, t *pkgtool.Tools, names []string,
-) (stopped []string, restarts map[string]string, _ error) {
-	units, err := showUnits(ctx, t, names)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 
-	// An inactive service may only be waiting for its socket or timer, so look those up too. If that
-	// fails, the error is returned beside the services that appear to be down.
-	var triggerNames []string
-	for _, u := range units {
-		if u["ActiveState"] == "inactive" {
-			triggerNames = append(triggerNames, strings.Fields(u["TriggeredBy"])...)
+	open.Services = expected.Services
+	open.MayVanish = expected.MayVanish
+	for _, name := range looping {
+		causedByPatching := slices.Contains(serviceNames(w.saved.reportedServices()), name)
+		if causedByPatching {
+			open.Services = append(open.Services, name)
+		} else {
+			w.note("%s was already restarting before the installation, so it is not checked", name)
 		}
 	}
-	triggers, triggersErr := showUnits(ctx, t, triggerNames)
 
-	restarts = map[string]string{}
-	for name, u := range units {
-		restarts[name] = u["NRestarts"]
-		if serviceDown(u, triggers) {
-			stopped = append(stopped, fmt.Sprintf("%s (%s)", name, u["SubState"]))
-		}
+	if len(open.Order.Undo) > 0 { // it takes away the units that the update brought
+		open.MayVanish = open.Services
 	}
-	return stopped, restarts, triggersErr
+	return nil
 }
 
-// serviceDown reports whether a service that was running before should be running, and is not.
-func serviceDown(u service.Unit, triggers map[string]service.Unit) bool {
-	if u["ActiveState"] == "active" {
-		// An init script stays active without its daemon.
-		return u["SubState"] == "exited" && u["Type"] == "forking"
-	}
-	if u["ActiveState"] != "inactive" {
-		return true // it has failed, or is between two states
-	}
+// awaitServices returns the services of a run that do not become stable for period.
+func awaitServices(ctx context.Context, t *pkgtool.Tools, open *Run, period time.Duration) ([]string, error) {
+	expected := service.Expectation{Services: open.Services, MayVanish: open.MayVanish, Period: period, Grace: serviceStart}
+	problems, err := serviceClient(t).AwaitStable(ctx, expected)
+	return problemTexts(problems), err
+}
 
-	// D-Bus starts its services on demand, and a transient or removed unit does not come back.
-	if u["BusName"] != "" || u["Transient"] == "yes" || u["LoadState"] == "not-found" {
-		return false
+func problemTexts(problems []service.Problem) (texts []string) {
+	for _, p := range problems {
+		texts = append(texts, p.String())
 	}
-
-	// ExecMainCode is 0 before the first start, 1 after an exit, and 2 after a signal.
-	hasRun := u["ExecMainCode"] != "0"
-	exitedWhenIdle := u["ExecMainCode"] == "1" && u["Restart"] != "always"
-	enabled := u["UnitFileState"] == "enabled"
-	if strings.Contains(u["BindsTo"], ".service") && (enabled || hasRun) {
-		return true // another service took it down
-	}
-	if enabled && !exitedWhenIdle {
-		return true // it is meant to run from boot, even if it also has a socket or timer
-	}
-
-	for _, name := range strings.Fields(u["TriggeredBy"]) {
-		if triggers[name]["ActiveState"] == "active" {
-			return false // its socket or timer starts it when needed
-		}
-	}
-	return true
+	return texts
 }
 
 // serviceNames returns the NAME of each "NAME (STATE)".
 func serviceNames(stopped []string) (names []string) {
-	for _, s := range stopped {
-		name, _, _ := strings.Cut(s, " ")
-		names = append(names, name)
+	for _, text := range stopped {
+		names = append(names, service.ParseProblem(text).Name)
 	}
 	return names
 }
 
-// stillFailing returns the services of a report that are still down, unless an operator has
-// reset, stopped or disabled them.
-func stillFailing(ctx context.Context, t *pkgtool.Tools, reported []string) []string {
-	down, _, downErr := stoppedServices(ctx, t, serviceNames(reported))
-	units, unitsErr := showUnits(ctx, t, serviceNames(down))
-	if downErr != nil || unitsErr != nil {
-		return reported // nothing better is known
+// servicesLeftDown returns the services that are down since an installation that has ended, except
+// those that the current report lists. A service that has just started is watched for the rest of
+// period. With an error, it returns those of the last report.
+func (w *worker) servicesLeftDown(ctx context.Context, period time.Duration) ([]string, error) {
+	checked := serviceNames(w.report.Stopped)
+	isChecked := func(text string) bool { return slices.Contains(checked, service.ParseProblem(text).Name) }
+	reported := slices.DeleteFunc(slices.Clone(w.saved.reportedServices()), isChecked)
+	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), isChecked)
+
+	problems, err := serviceClient(w.tools).AwaitStable(ctx, service.Expectation{
+		Services:    textlist.Union(serviceNames(reported), unchecked),
+		MayVanish:   w.saved.MayVanish,
+		Period:      period,
+		CountUptime: true,
+	})
+	if err != nil {
+		return reported, err
+	}
+	unitFiles, err := unitFileStates(ctx, w.tools, problemTexts(problems))
+	if err != nil {
+		return reported, err
 	}
 
-	// Resetting or stopping a service makes it "dead". So a dead service still counts only if the
-	// report already had it in that state, and it is enabled.
-	return slices.DeleteFunc(down, func(entry string) bool {
-		name, dead := strings.CutSuffix(entry, " (dead)")
-		if !dead {
-			return false
-		}
-		stoppedSinceReport := !slices.Contains(reported, entry)
-		return stoppedSinceReport || units[name]["UnitFileState"] != "enabled"
-	})
+	for _, text := range reported {
+		was := service.ParseProblem(text)
+		problems = slices.DeleteFunc(problems, func(p service.Problem) bool {
+			return p.Name == was.Name && accepted(was.State, p.State, w.saved.UnitFiles[p.Name], unitFiles[p.Name])
+		})
+	}
+	return problemTexts(problems), nil
+}
+
+// accepted reports whether an operator has decided that a service stays off. The arguments are its
+// problem's state and its UnitFileState, each at the last report and now. Only a change counts, because
+// the update itself may have stopped, disabled or masked the service.
+func accepted(oldState, state, oldUnitFile, unitFile string) bool {
+	unitFileChanged := unitFile != oldUnitFile
+	switch {
+	case unitFileChanged && strings.HasPrefix(unitFile, "masked"):
+		return true
+	case state == service.Removed:
+		return oldState != service.Removed // its package was uninstalled
+	case state != service.Dead:
+		return false
+	case oldState == service.Dead || oldState == service.Removed:
+		return unitFileChanged && unitFile == "disabled"
+	}
+	return true // it was reset or stopped
+}
+
+// unitFileStates returns the UnitFileState of each service in a list of "NAME (STATE)", by name.
+func unitFileStates(ctx context.Context, t *pkgtool.Tools, stopped []string) (map[string]string, error) {
+	units, err := serviceClient(t).ShowAll(ctx, "Id,UnitFileState", serviceNames(stopped))
+	states := map[string]string{}
+	for name, u := range units {
+		states[name] = u["UnitFileState"]
+	}
+	return states, err
 }

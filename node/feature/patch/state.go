@@ -48,6 +48,11 @@ type Saved struct {
 
 	// Unchecked are the services that ran before a failed installation, until an order has checked them without being interrupted.
 	Unchecked []string `json:"Unchecked,omitempty"`
+	MayVanish []string `json:"MayVanish,omitempty"` // see Run.MayVanish
+
+	// These describe the services in Last.Stopped. WatchSeconds also applies to Unchecked.
+	WatchSeconds int               `json:"WatchSeconds,omitempty"` // how long one must run to count as recovered
+	UnitFiles    map[string]string `json:"UnitFiles,omitempty"`    // the UnitFileState of each, by name
 }
 
 // Run is an installation in progress.
@@ -71,6 +76,8 @@ type Run struct {
 	Problem string `json:"Problem,omitempty"` // why the installation failed, once Failed is set
 
 	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
+
+	MayVanish []string `json:"MayVanish,omitempty"` // those of Services whose unit may cease to exist
 }
 
 // maxChanges is how many changes a host keeps, unless its last installation made more.

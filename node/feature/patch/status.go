@@ -19,6 +19,7 @@ import (
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
 	"fleet/node/system/process"
+	"fleet/node/system/service"
 )
 
 // This file reports to the leader the progress of an installation, and any problems that the
@@ -95,8 +96,8 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 
 	// The saved trouble may be outdated, so check its services again. An error counts as down.
 	if s.Last != nil && s.Trouble != "" {
-		stopped, _, err := stoppedServices(ctx, new(pkgtool.Tools), serviceNames(s.Last.Stopped))
-		resp.ServiceDown = err != nil || len(stopped) > 0
+		unstable, err := serviceClient(new(pkgtool.Tools)).Unstable(ctx, serviceNames(s.Last.Stopped), s.recheckPeriod())
+		resp.ServiceDown = err != nil || len(unstable) > 0
 	}
 
 	stallLimit := stallTime
@@ -129,36 +130,47 @@ func (s *Saved) onlyServicesDown() bool {
 	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, patchspec.ServicesDown)
 }
 
-// servicesLeftDown returns the services that are down since an installation that has ended.
-// Even with an error, it returns those that it could find.
-func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
-	var reported []string
-	if w.saved.Last != nil {
-		reported = w.saved.Last.Stopped
-	}
-
-	// A service that the last or the current report lists has been checked already.
-	known := serviceNames(slices.Concat(reported, w.report.Stopped))
-	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
-	down, _, err := stoppedServices(ctx, w.tools, unchecked)
-	return textlist.Union(down, stillFailing(ctx, w.tools, reported)), err
-}
-
 // reportServicesStillDown adds the services that earlier installations left down to the report.
 // Otherwise a canary would pass on its second run, with nothing to install.
 func (w *worker) reportServicesStillDown(ctx context.Context) {
 	cleanupCtx, cancel := w.cleanupContext(ctx)
 	defer cancel()
 
-	down, err := w.servicesLeftDown(cleanupCtx)
+	period := w.saved.recheckPeriod()
+	if ctx.Err() != nil { // there is no time to watch, so the last report's services cannot count as recovered
+		period = 0
+		w.keepReportedServices()
+	}
+	down, err := w.servicesLeftDown(cleanupCtx, period)
 	w.report.Stopped = textlist.Union(w.report.Stopped, down)
-	if err != nil {
+
+	unitFiles, unitFilesErr := unitFileStates(cleanupCtx, w.tools, w.report.Stopped)
+	if err := cmp.Or(err, unitFilesErr); err != nil {
 		w.report.Error = cmp.Or(w.report.Error, "cannot check the services: "+err.Error())
+		return
+	}
+	w.saved.UnitFiles = unitFiles
+	if len(w.report.Stopped) > 0 {
+		w.note("start the services that are down, or mask those that should stay off (systemctl mask --now NAME); then scan again")
 	}
 
 	// After an error or an interruption, the next order must check these services again.
 	if w.report.Error == "" && ctx.Err() == nil {
 		w.saved.Unchecked = nil
+		w.saved.MayVanish = nil
+		if len(w.report.Stopped) == 0 {
+			w.saved.WatchSeconds = 0
+		}
+	}
+}
+
+// keepReportedServices copies the services of the last report that the current one lacks.
+func (w *worker) keepReportedServices() {
+	listed := serviceNames(w.report.Stopped)
+	for _, text := range w.saved.reportedServices() {
+		if !slices.Contains(listed, service.ParseProblem(text).Name) {
+			w.report.Stopped = append(w.report.Stopped, text)
+		}
 	}
 }
 
