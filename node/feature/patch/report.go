@@ -75,7 +75,7 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		FailedCount:                 count(patchspec.Failed),
 
 		// Older clients and voters know only Problem, and must not call the host compliant.
-		Problem: cmp.Or(r.Error, r.Doubt()),
+		Problem: cmp.Or(r.Error, r.Doubt(), r.ServicesProblem()),
 		Unknown: r.Unknown,
 		Stale:   r.Stale,
 		Drained: r.Drained,

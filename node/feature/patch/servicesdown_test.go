@@ -86,3 +86,20 @@ func TestCrashLoopOutlastsTheRun(t *testing.T) {
 
 	same(t, "problem", h.install(Order{}).Problem(), patchspec.ServicesDown+"db.service (keeps restarting)")
 }
+
+// A scan finds every patch installed, but a service still down. Older clients and voters look only at
+// the summary's Problem, so that names the service too.
+func TestScanWithServiceDownIsNotCompliant(t *testing.T) {
+	t.Parallel()
+	h := newServiceHost(t, "LoadState=loaded ActiveState=failed SubState=failed")
+	h.install(Order{})
+
+	scan := h.scan("")
+
+	same(t, "compliant", scan.Compliant(), false)
+	same(t, "problem of the scan itself", scan.Problem(), "")
+	same(t, "Problem in the inventory", (&Saved{Last: scan}).summary().Problem, patchspec.ServicesDown+"db.service (failed)")
+
+	h.setService(dbRunning)
+	same(t, "compliant once the service is back", h.scan("").Compliant(), true)
+}

@@ -203,7 +203,7 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 	}
 
 	if len(w.report.Stopped) > 0 {
-		s.Trouble = patchspec.ServicesDown + strings.Join(w.report.Stopped, ", ")
+		s.Trouble = w.report.ServicesProblem()
 		return
 	}
 	if !w.hasBrokenPackage() {

@@ -37,12 +37,13 @@ const digestQuery = `SELECT
 		Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
 		substr(NeedsReboot, 1, 1) AS NeedsReboot,
 		substr(NeedsRestart, 1, 1) AS NeedsRestart,
+		substr(Stopped, 1, 1) AS Stopped,
 		MissingCount > 0 AS MissingCount,
 		FailedCount > 0 AS FailedCount,
 		InstalledRejectedCount > 0 AS InstalledRejectedCount,
 		InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
 	FROM patch_summary
-	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14
+	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15
 	ORDER BY 1`
 
 // criticalQuery selects the hosts that lack a critical patch. It must agree with patchspec.Patch.Critical.

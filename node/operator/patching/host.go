@@ -77,7 +77,7 @@ func (h *Host) Verdict() string {
 func (h *Host) Explain() string {
 	all := []string{h.Doubt()}
 	if r := h.Report; r != nil {
-		all = append(all, r.Error, Withheld(r.Security))
+		all = append(all, r.Error, r.ServicesProblem(), Withheld(r.Security))
 		for _, why := range r.Reboot {
 			all = append(all, "needs a reboot: "+why)
 		}
@@ -91,7 +91,7 @@ func (h *Host) Explain() string {
 	}
 	all = append(all, h.Warnings...)
 
-	all = slices.Compact(all) // the doubt can be the report's error
+	all = slices.Compact(all) // the doubt or the services can be the report's error
 	all = slices.DeleteFunc(all, func(s string) bool { return s == "" })
 	return strings.Join(all, "; ")
 }

@@ -80,7 +80,7 @@ func (h *Host) showNonCompliance(s *patchspec.InstanceState) {
 	}
 
 	s.OtherNonCompliantCount = new(1)
-	if h.Report.Error != "" || h.Verdict() == Unknown {
+	if h.Report.Error != "" || len(h.Report.Stopped) > 0 || h.Verdict() == Unknown {
 		s.FailedCount = 1
 	}
 	needsRebootOrRestart := len(h.Report.Reboot) > 0 || len(h.Report.Restart) > 0

@@ -141,7 +141,7 @@ func (set *Set) Sums() (s Sums) {
 			s.Missing++
 			counts := h.Report.Counts
 			outstanding := counts[patchspec.Missing] + counts[patchspec.Failed] + counts[patchspec.InstalledRejects]
-			if h.Report.Error == "" && outstanding == 0 {
+			if h.Report.Error == "" && outstanding == 0 && len(h.Report.Stopped) == 0 {
 				s.PendingReboot++
 			}
 			if slices.ContainsFunc(h.Report.Of(patchspec.Missing, patchspec.Failed), func(p patchspec.Patch) bool { return p.Critical() }) {

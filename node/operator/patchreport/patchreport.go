@@ -43,6 +43,7 @@ type Host struct {
 	Missing     []string `json:"Missing"`
 	NeedsReboot bool     `json:"NeedsReboot"`
 	ToMerge     []string `json:"ToMerge,omitempty"`
+	Stopped     []string `json:"Stopped,omitempty"` // services that patching has left down
 	Unknown     string   `json:"Unknown,omitempty"` // why these lists may be incomplete
 
 	Exposure        *fleet.HostExposure `json:"Exposure,omitempty"` // absent without advisory data
@@ -62,7 +63,7 @@ type Change struct {
 func (h *Host) Problem() bool {
 	// Outcomes lists the worst first.
 	badOutcome := slices.Index(patchwire.Outcomes, h.Outcome) <= slices.Index(patchwire.Outcomes, fleet.PatchIncomplete)
-	return h.Drained || h.Warning != "" || badOutcome
+	return h.Drained || len(h.Stopped) > 0 || h.Warning != "" || badOutcome
 }
 
 // Problem reports whether the run needs attention.
@@ -238,6 +239,7 @@ func (h *Host) addState(state *patching.Host) {
 		}
 		h.NeedsReboot = len(r.Reboot) > 0
 		h.ToMerge = r.Merge
+		h.Stopped = r.Stopped
 		h.Drained = h.Drained || r.Drained != ""
 	}
 }

@@ -127,6 +127,7 @@ func (h *Host) leftToDoText(limit int) string {
 	}
 
 	return join("; ",
+		formatCountedList("down", h.Stopped, limit),
 		formatCountedList("missing", h.Missing, limit),
 		textIf(h.NeedsReboot, "reboot"),
 		formatCountedList("to merge", h.ToMerge, limit),
@@ -203,7 +204,7 @@ func (r *Report) Records() [][]string {
 		"host", "outcome", "cause", "warning",
 		"canary", "rebooted", "drained",
 		"changes", "missing", "needs_reboot", "to_merge", "unknown",
-		"command_id", "host_id", "run_reason", "cves",
+		"command_id", "host_id", "run_reason", "cves", "services_down",
 	}
 
 	rows := [][]string{heading}
@@ -233,6 +234,7 @@ func (r *Report) Records() [][]string {
 				string(h.InstanceId),
 				run.Reason,
 				strings.TrimPrefix(h.exposureText(math.MaxInt), "CVEs: "),
+				strings.Join(h.Stopped, ", "),
 			})
 		}
 	}

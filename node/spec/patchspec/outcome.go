@@ -25,6 +25,14 @@ func (r *Report) Problem() string {
 	return cmp.Or(r.Error, r.worstFailure())
 }
 
+// ServicesProblem describes the services that patching has left down, or returns "".
+func (r *Report) ServicesProblem() string {
+	if len(r.Stopped) == 0 {
+		return ""
+	}
+	return ServicesDown + strings.Join(r.Stopped, ", ")
+}
+
 // harmedHost reports whether an installation has left the host drained, a service down or a package broken.
 func (r *Report) harmedHost() bool {
 	if r.Operation != Install {
@@ -41,7 +49,7 @@ func (r *Report) worstFailure() string {
 	case r.Drained != "":
 		return r.Drained
 	case r.Operation == Install && len(r.Stopped) > 0:
-		return ServicesDown + strings.Join(r.Stopped, ", ")
+		return r.ServicesProblem()
 	case r.Operation == Install && len(failed) > 0:
 		// Of equals, MaxFunc returns the first, which Sort has made the most urgent patch.
 		worst := slices.MaxFunc(failed, func(a, b Patch) int { return cmp.Compare(a.Damage, b.Damage) })

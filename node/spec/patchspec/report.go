@@ -158,7 +158,8 @@ func (r *Report) Of(states ...State) (all []Patch) {
 	return all
 }
 
-// Compliant reports whether the host has all that its baseline approves.
+// Compliant reports whether the host has and runs all that its baseline approves, and patching has
+// left no service down.
 func (r *Report) Compliant() bool {
 	for s, n := range r.Counts {
 		if n > 0 && !s.Compliant() {
@@ -166,7 +167,7 @@ func (r *Report) Compliant() bool {
 		}
 	}
 	runsOldCode := len(r.Reboot) > 0 || len(r.Restart) > 0
-	return r.Error == "" && r.Doubt() == "" && !runsOldCode
+	return r.Error == "" && r.Doubt() == "" && !runsOldCode && len(r.Stopped) == 0
 }
 
 // Sort puts the patches that need attention first.

@@ -95,6 +95,9 @@ func (row Row) Report() *Report {
 		},
 	}
 
+	if r.Error == r.ServicesProblem() { // the host repeats Stopped there for older readers
+		r.Error = ""
+	}
 	if row["Snapshot"] != "" {
 		r.Snapshot = &SnapshotUsed{Name: row["Snapshot"], Created: row.time("SnapshotTime"), Requested: row["SnapshotRequested"]}
 	}
