@@ -62,6 +62,7 @@ func (n *night) badNight() {
 	wantVersion(canary, "lab-db", "1.2")
 	canary.Run("systemctl", "is-active", "lab-db").OK()
 	canary.Sh(requestPage).Has("404")
+	canary.Sh("test ! -e /srv/serving").OK() // it was drained again
 
 	for _, h := range spared {
 		h.Sh("test ! -e /root/log").OK() // no script has run

@@ -4,8 +4,9 @@ package patch
 //
 // The operator's --before script may have drained the host, which means taking it out of service. The
 // --after script must therefore run in every case. Until it succeeds, the installation stays on disk
-// as the open run, w.saved.Open. Run.Failed means that this script failed, and is all that is left to
-// do. A failure of the installation itself is in Run.Problem.
+// as the open run, w.saved.Open. Run.Failed means that this script is all that is left to do: it
+// failed, or the host was drained again (unhealthy.go). A failure of the installation itself is in
+// Run.Problem.
 
 import (
 	"context"
@@ -118,7 +119,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
 }
 
-// retryAfterScript finishes a run that is open only because its after script failed.
+// retryAfterScript finishes a run that is open only because its after script or its health check failed.
 func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
 	// A corrected after script replaces the one that failed, but only if the before script is the
 	// same. Otherwise it would not undo this drain.
@@ -134,6 +135,9 @@ func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
 	packagesIntact := w.found != nil && w.report.Counts[patchspec.Failed] == 0
 	if servicesUp && packagesIntact {
 		open.Problem = ""
+	}
+	if open.Unhealthy {
+		return w.retryUnhealthyRun(ctx, open)
 	}
 	return w.finishInstall(ctx, nil)
 }

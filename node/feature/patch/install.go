@@ -268,7 +268,7 @@ func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 		return nil // the report already shows a failure
 	}
 
-	err := w.checkHealth(ctx, hookscript.After, serviceStart+watch)
+	err := w.requireHealth(ctx, open, serviceStart+watch)
 	if err != nil && len(w.order.Undo) > 0 {
 		return fmt.Errorf("the earlier versions are installed, but %w", err)
 	}

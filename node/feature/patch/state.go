@@ -78,6 +78,7 @@ type Run struct {
 	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
 
 	MayVanish []string `json:"MayVanish,omitempty"` // those of Services whose unit may cease to exist
+	Unhealthy bool     `json:"Unhealthy,omitempty"` // the health check failed after the after script, so Failed is set again
 }
 
 // maxChanges is how many changes a host keeps, unless its last installation made more.

@@ -102,6 +102,9 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 
 	stallLimit := stallTime
 	switch open := s.Open; {
+	case open != nil && open.Unhealthy:
+		resp.Drained = true
+		resp.Trouble = drainedAsUnhealthy
 	case open != nil && open.Failed:
 		resp.Drained = true
 		resp.Trouble = "the --after script failed"

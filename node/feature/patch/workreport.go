@@ -23,6 +23,9 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		return // the lock or the state was unavailable, so nothing can be stored
 	}
 
+	if open := w.saved.Open; open != nil && open.Unhealthy && w.afterErr == nil {
+		r.Drained = drainedAsUnhealthy
+	}
 	w.noteFailedRepair()
 	w.reportServicesStillDown(ctx)
 	if !w.order.Preview {
