@@ -64,7 +64,7 @@ func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 	if err != nil {
 		return err
 	}
-	scans, err := q.scans()
+	scans, err := q.scans(now)
 	if err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (q *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 
 // scans returns the end time of each host's patch scan and, if the scan is failed or stale,
 // the reason. The result is empty unless the query reads patch data.
-func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
+func (q *queryRun) scans(now time.Time) (map[fleet.NodeID]partState, error) {
 	scans := map[fleet.NodeID]partState{}
 	if !q.asked[summaryType] {
 		return scans, nil
@@ -251,14 +251,19 @@ func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 	END)`
 	query := `
 		SELECT node, OperationEndTime, ` + whyUnusable + `, ExecutionId,
-			MissingCount + FailedCount, Snapshot, SnapshotTime, SnapshotRequested
+			MissingCount + FailedCount, Snapshot, SnapshotTime, SnapshotRequested, Product
 		FROM has_patch_summary h
 		JOIN row_patch_summary USING ("row id")
 		JOIN host ON id = "host id"
 		WHERE ` + q.dayCondition() + ` AND ` + q.onlyHostsCondition()
 
+	schedules, err := q.doubtfulScanSchedules()
+	if err != nil {
+		return nil, err
+	}
+
 	snapshots := newCurrentSnapshots(q.request.Store)
-	err := q.db.run(query, func(s *sqlite3.Stmt) error {
+	err = q.db.run(query, func(s *sqlite3.Stmt) error {
 		var (
 			id                = fleet.NodeID(s.ColumnText(0))
 			endSeconds        = s.ColumnInt64(1)
@@ -267,15 +272,23 @@ func (q *queryRun) scans() (map[fleet.NodeID]partState, error) {
 			compliant         = s.ColumnInt64(4) == 0
 			usedSnapshot      = snapshotID{name: s.ColumnText(5), created: s.ColumnInt64(6)}
 			requestedSnapshot = s.ColumnText(7)
+			product           = s.ColumnText(8)
 		)
 		scan := partState{Captured: endSeconds * int64(time.Second), Problem: problem}
 
 		// The fleet's state can show that a scan is out of date, but only for the present.
 		if scan.Problem == "" && q.at == nil && compliant {
-			scan.Problem = whyScanSuperseded(q.request.Store, id, command, scan.Captured)
+			scan.Problem = cmp.Or(
+				whyScanSuperseded(q.request.Store, id, command, scan.Captured),
+				schedules.whyMissed(id, time.Unix(endSeconds, 0), now),
+			)
 		}
 		if scan.Problem == "" && q.at == nil {
-			scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)
+			if usedSnapshot.name == "" {
+				scan.Problem = snapshots.whyOlderThanDefault(id, product, endSeconds)
+			} else {
+				scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)
+			}
 		}
 		scans[id] = scan
 		return nil

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/snapshot"
 	"fleet/node/spec/verdict"
 	"fleet/raftfsm/state"
@@ -40,7 +42,7 @@ func newCurrentSnapshots(store *state.Store) *currentSnapshots {
 // that the scan named. It is empty for the host's default, and on hosts before release 0.5.0.
 func (c *currentSnapshots) whyStale(host fleet.NodeID, used snapshotID, requested string) string {
 	n := c.store.Node(host)
-	if n == nil || used.name == "" {
+	if n == nil {
 		return ""
 	}
 
@@ -63,6 +65,25 @@ func (c *currentSnapshots) whyStale(host fleet.NodeID, used snapshotID, requeste
 		return ""
 	}
 	return fleet.ReasonOtherSnapshot + HostText(used.name+", but "+changes) + "; run fleet patch scan"
+}
+
+// whyOlderThanDefault is whyStale for a scan that used no snapshot. It saw the repositories as they
+// were at the Unix time scanned, so it cannot know the fixes in a snapshot that was made later.
+func (c *currentSnapshots) whyOlderThanDefault(host fleet.NodeID, product string, scanned int64) string {
+	n := c.store.Node(host)
+	if n == nil {
+		return ""
+	}
+	name := snapshot.DefaultOf(n.Labels, c.fleetDefault)
+	if name == "" || c.resolve(name).created <= scanned {
+		return ""
+	}
+
+	system := (&patchspec.Report{Product: product}).System()
+	if system == definition.Windows || system == patchspec.MacSystem {
+		return "" // only Linux hosts use their default snapshot
+	}
+	return fleet.ReasonOtherSnapshot + snapshot.None + ", before the host's snapshot " + c.resolve(name).String() + " was made; run fleet patch scan"
 }
 
 func (c *currentSnapshots) resolve(name string) snapshotID {

@@ -64,3 +64,34 @@ func TestScanCountsWhileItsSnapshotIsCurrent(t *testing.T) {
 	h.putOnlyVersion(fleet.SnapshotDefaultType, snapshot.DefaultName, snapshot.Encode(&snapshot.Label{Snapshot: "production"}))
 	h.want(t, f, query, "", "5 ?behind ?default ?fixed ?window")
 }
+
+// Hosts were scanned against their repositories, and then the fleet gets a default snapshot. A scan
+// that is older than the snapshot cannot know of its fixes.
+func TestScanOlderThanTheDefaultSnapshot(t *testing.T) {
+	h := newQuorumHost(t)
+	created := h.now.AddDate(0, 0, -7)
+	before, after := created.Add(-time.Hour), created.Add(time.Hour)
+	s := &snapshot.Snapshot{Created: created.Format(time.RFC3339), MaxAgeDays: 90}
+	s.Manifest = fleet.Sum([]byte("jan")).String()
+	h.putOnlyVersion(fleet.SnapshotType, "jan", snapshot.Encode(s))
+
+	f, _ := h.start(t)
+	for host, scan := range map[string]struct {
+		labels  map[string]string
+		product string
+		ended   time.Time
+	}{
+		"older":   {nil, "Debian12", before},
+		"newer":   {nil, "Debian12", after},
+		"exempt":  {map[string]string{snapshot.HostLabel: snapshot.None}, "Debian12", before},
+		"windows": {nil, "WindowsServer2022", before},
+	} {
+		h.enrol(t, host, scan.labels)
+		h.send(t, f, host, parts{summaryType: one(inventoryspec.PatchSummary{Product: scan.product, OperationEndTime: scan.ended})})
+	}
+
+	const query = "SELECT count(Product) FROM patch_summary"
+	h.want(t, f, query, "", "4")
+	h.putOnlyVersion(fleet.SnapshotDefaultType, snapshot.DefaultName, snapshot.Encode(&snapshot.Label{Snapshot: "jan"}))
+	h.want(t, f, query, "", "4 ?older")
+}

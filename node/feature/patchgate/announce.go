@@ -44,12 +44,7 @@ func (g *Gate) announceEndedRuns(ctx context.Context, v state.View) (notes []ent
 		lastAnnouncedEnd = now.Add(-firstReport).UnixNano()
 	}
 
-	invocationsOf := func(c *fleet.Command) ([]fleet.Invocation, error) {
-		if c.History != nil { // the invocations were archived, and are no longer in the state
-			return g.host.History(ctx, c)
-		}
-		return v.Invocations(c.ID), nil
-	}
+	invocationsOf := func(c *fleet.Command) ([]fleet.Invocation, error) { return g.invocationsOf(ctx, v, c) }
 
 	// Announce the runs in the order in which they ended, because reportedKey keeps only the last.
 	runs := patchrun.Since(v, lastAnnouncedEnd)
@@ -74,6 +69,13 @@ func (g *Gate) announceEndedRuns(ctx context.Context, v state.View) (notes []ent
 
 	more = len(runs) > 0 || slices.ContainsFunc(v.OpenCommands(), func(c *fleet.Command) bool { return g.isInstallCommand(v, c) })
 	return notes, more
+}
+
+func (g *Gate) invocationsOf(ctx context.Context, v state.View, c *fleet.Command) ([]fleet.Invocation, error) {
+	if c.History != nil { // the invocations were archived, and are no longer in the state
+		return g.host.History(ctx, c)
+	}
+	return v.Invocations(c.ID), nil
 }
 
 // newlyUnreached reports whether a run failed to patch an enrolled host, and that is not yet recorded.

@@ -43,6 +43,7 @@ type monitor struct {
 	*Gate
 	offlineSince map[fleet.NodeID]time.Time // when each host stopped responding
 	passes       uint32                     // how often the hosts have been polled
+	settledScans map[string]bool            // the window runs whose missed scans are recorded, by ID
 }
 
 func newMonitor(g *Gate) *monitor {
@@ -62,6 +63,7 @@ func (g *Gate) Lead(ctx context.Context) {
 		notes := m.collectConditions(ctx, store.View)
 		notes = append(notes, endObsoleteConditions(store.View)...)
 		notes = append(notes, announceWindows(store.View, g.host.Now())...)
+		notes = append(notes, m.noteMissedScans(ctx, store.View)...)
 		if busy {
 			executionsChanged = store.WatchExecutions()
 			announcements, moreToCome := g.announceEndedRuns(ctx, store.View)

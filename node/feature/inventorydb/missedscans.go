@@ -1,0 +1,97 @@
+package inventorydb
+
+// Hosts run an association on their own schedule, so the voters record no run that a host has missed.
+// This file finds the hosts that have missed a patch scan in that way. For the scans of windows, see
+// whyScanSuperseded.
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+// scanLateAfter is how long after its scheduled time a scan counts as missed.
+const scanLateAfter = 10 * time.Minute
+
+// scanSchedule is the schedule of an association that scans for patches.
+type scanSchedule struct {
+	name      string
+	since     time.Time // when its version was stored
+	timetable *association.Timetable
+}
+
+// scanSchedules has the schedules for which a host reports no current result.
+type scanSchedules map[fleet.NodeID][]*scanSchedule
+
+// doubtfulScanSchedules reads the schedules from the hosts' current reports.
+func (q *queryRun) doubtfulScanSchedules() (scanSchedules, error) {
+	query := `
+		SELECT node, Name
+		FROM row_association
+		CROSS JOIN has_association USING ("row id")
+		CROSS JOIN host ON id = "host id"
+		WHERE Status = 'Unknown' AND "end day" IS NULL AND ` + q.onlyHostsCondition()
+
+	byHost := scanSchedules{}
+	byName := map[string]*scanSchedule{}
+	err := q.db.run(query, func(s *sqlite3.Stmt) error {
+		host, name := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1)
+		schedule, known := byName[name]
+		if !known {
+			schedule = findScanSchedule(q.request.Store, name)
+			byName[name] = schedule
+		}
+		if schedule != nil {
+			byHost[host] = append(byHost[host], schedule)
+		}
+		return nil
+	})
+	return byHost, err
+}
+
+// findScanSchedule returns nil unless an association scans for patches repeatedly, and is not paused.
+func findScanSchedule(store *state.Store, name string) *scanSchedule {
+	version := store.Newest(fleet.AssociationType, name)
+	if version == nil || store.Paused(fleet.AssociationType, name) {
+		return nil
+	}
+	a, err := association.Parse(store.DefinedContent(version.Content))
+	if err != nil || !scansPatches(a) {
+		return nil // fleet status warns of an association that cannot be read
+	}
+
+	since := time.Unix(0, version.Stamp)
+	timetable, err := association.TimetableOf(association.ScheduleOf(a), since)
+	if err != nil || timetable == nil {
+		return nil
+	}
+	return &scanSchedule{name: name, since: since, timetable: timetable}
+}
+
+func scansPatches(a *fleet.Association) bool {
+	name, _ := fleet.CutSelector(document.NameOf(a.Document))
+	return a.Patch == fleet.PatchScan || (document.Patches(name) && slices.Contains(a.Parameters["Operation"], fleet.PatchScan))
+}
+
+// whyMissed returns why a host's scan is out of date if another one was due after it, or "". It does
+// not name the association, which the caller may not be permitted to read.
+func (all scanSchedules) whyMissed(host fleet.NodeID, scanned, now time.Time) string {
+	for _, s := range all[host] {
+		from := scanned
+		if s.since.After(from) {
+			from = s.since
+		}
+
+		due := s.timetable.Next(host, s.name, from)
+		if !due.IsZero() && now.Sub(due) > scanLateAfter {
+			return fleet.ReasonUnreached + "scheduled for " + due.UTC().Format(time.DateOnly) + "; run fleet patch scan"
+		}
+	}
+	return ""
+}
