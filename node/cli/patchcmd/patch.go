@@ -64,19 +64,24 @@ func PatchCommand(env *cmdenv.Env) *cli.Command {
 		Name: "patch", Aliases: []string{"patches"}, Category: cmdenv.CategoryNouns, Usage: "scan for and install operating system patches",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
-				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show missing patches with their severity and age",
+				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show which hosts are not patched, and why",
 				Description: `Shows the result of each host's last scan or installation, without contacting it.
 A host is unknown if it was never scanned, is offline, has changed since the scan, or
 its package sources lack data that its baseline needs. The exit code does not depend
 on the result; for that, use "fleet compliance --patches --strict".
 
+On a terminal, the table groups hosts by why they are not patched. In a pipe, it has a row
+for each missing patch. CSV has a record for each host. Choose another form with --by.
+
 Examples:
   fleet patch status
+  fleet patch status --by patch -o csv > missing.csv
   fleet patch status --label env=prod --max-age 7d
   fleet patch status --at 2026-11-30 -o csv` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 					cmdenv.AtFlag(env),
 					cmdenv.MaxAgeFlag(),
+					opt.By.Define("list a table or CSV by `WHAT`: host or patch"),
 				}, cmdenv.RowsFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OptionalArg, patchStatus),
 			env.Leaf(&cli.Command{

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
+	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/patchspec"
 )
@@ -25,7 +26,18 @@ func (p *patchView) load() error {
 	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(p.c)})
 }
 
+// Values of --by.
+const (
+	byHost  = "host"
+	byPatch = "patch"
+)
+
 func patchStatus(env *cmdenv.Env, c *cli.Context) error {
+	by := opt.By.Get(c)
+	if opt.By.IsSet(c) && by != byHost && by != byPatch {
+		return operator.UnknownValue("--by", by, byHost, byPatch)
+	}
+
 	p, err := connectPatchView(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
@@ -43,6 +55,13 @@ func patchStatus(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	form := cmdenv.Opt.Output.Get(c)
+	switch {
+	case form == cmdenv.FormCSV && by == byPatch:
+		return cmdenv.WriteRows(env.Out, patchRecords(p.Set))
+	case form == cmdenv.FormTable && (by == byHost || by == "" && env.OutTTY):
+		return env.Print(c, cmdenv.Result{Table: p.writeOverview})
+	}
 	p.notesToStderr = true
 	return p.printStatus()
 }

@@ -84,12 +84,6 @@ func (p *patchView) writePatchTable(w io.Writer, all []*patching.Missing) {
 			state += ": " + display.Truncate(m.Reason, reasonWidth)
 		}
 
-		// The baseline can rate a patch as critical, which overrides the distribution's severity.
-		severity := m.Severity
-		if m.Level == "CRITICAL" {
-			severity = "Critical"
-		}
-
 		since := "-"
 		if !m.Since.IsZero() {
 			since = m.Since.Format(time.DateOnly)
@@ -98,9 +92,17 @@ func (p *patchView) writePatchTable(w io.Writer, all []*patching.Missing) {
 		// If another package replaces this one, its name precedes the version. A package without an
 		// available update shows its installed version.
 		version := strings.TrimSpace(m.Replacement + " " + cmdenv.FirstOf(m.Offered, m.Version))
-		t.Add(m.Name, version, m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
+		t.Add(m.Name, version, m.Classification, severityCell(&m.Patch), since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
 	}
 	t.Write(w)
+}
+
+// severityCell returns the distribution's severity of a patch, unless the baseline rates it as critical.
+func severityCell(p *patchspec.Patch) string {
+	if p.Level == "CRITICAL" {
+		return "Critical"
+	}
+	return p.Severity
 }
 
 // writeRemarks prints the findings and notes below a table. Scripts read the findings of "patch

@@ -9,5 +9,5 @@ var opt = flagdef.Bind[struct {
 
 	Limit flagdef.Int
 
-	Since, Window flagdef.String
+	By, Since, Window flagdef.String
 }]()

@@ -47,8 +47,14 @@ func (p *patchView) printPlan() error {
 		return err
 	}
 
+	isForPerson := p.env.OutTTY && cmdenv.Opt.Output.Get(p.c) == cmdenv.FormTable && p.hasAllPlans()
 	err := p.show(func(w io.Writer) {
-		p.writeWantedPatches(w)
+		if isForPerson {
+			p.writeShortPlan(w, patchflags.Opt.Reboot.Get(p.c) != "never")
+			return
+		}
+		fmt.Fprintln(w, p.wantedLine())
+		p.writePatchTable(w, p.Wanted())
 		p.writeAdditionalPackages(w)
 		p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
@@ -56,10 +62,10 @@ func (p *patchView) printPlan() error {
 		return err
 	}
 
-	p.writePlanSizes(p.env.Err) // scripts parse stdout
-
-	// This table is a warning, so it goes to stderr.
-	p.writeHostTable(p.env.Err, []string{"CANNOT BE UNDONE", "REASON"}, irreversibleRows)
+	if !isForPerson { // scripts parse stdout, so these tables go to stderr
+		p.writePlanSizes(p.env.Err)
+		p.writeHostTable(p.env.Err, []string{"CANNOT BE UNDONE", "REASON"}, irreversibleRows)
+	}
 	return nil
 }
 
@@ -74,8 +80,8 @@ func irreversibleRows(r *patchspec.Report) (rows [][]string) {
 	return rows
 }
 
-// writeWantedPatches counts and lists the patches that an installation would install.
-func (p *patchView) writeWantedPatches(w io.Writer) {
+// wantedLine counts the patches that an installation would install.
+func (p *patchView) wantedLine() string {
 	wanted := p.Wanted()
 	hosts := map[string]bool{}
 	for _, patch := range wanted {
@@ -84,8 +90,7 @@ func (p *patchView) writeWantedPatches(w io.Writer) {
 		}
 	}
 
-	fmt.Fprintf(w, "%s would be brought up to date on %s\n", display.Count(len(wanted), "package"), display.Count(len(hosts), "host"))
-	p.writePatchTable(w, wanted)
+	return fmt.Sprintf("%s would be brought up to date on %s", display.Count(len(wanted), "package"), display.Count(len(hosts), "host"))
 }
 
 // writeAdditionalPackages lists the packages that would be installed along with the patches.

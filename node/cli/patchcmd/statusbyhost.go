@@ -1,0 +1,60 @@
+package patchcmd
+
+// This file prints the patch status for people: hosts first, grouped by why they are not patched.
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"fleet/node/cli/display"
+	"fleet/node/operator/patching"
+	"fleet/node/spec/nodeset"
+)
+
+// Widths of the columns of hosts and reasons, with which a row fits most terminals.
+const (
+	hostsWidth = 30
+	whyWidth   = 48
+)
+
+func (p *patchView) writeOverview(w io.Writer) {
+	overview := p.Overview()
+	fmt.Fprintln(w, overview.Headline())
+
+	t := display.NewTable("HOSTS", "STATE", "WHY", "SINCE")
+	for _, g := range overview.Groups {
+		t.Add(hostsCell(g.Hosts), g.State, display.Truncate(g.Why, whyWidth), g.Age(p.AsOf()))
+	}
+	display.WriteTables(w, t)
+
+	if line := overview.NotCovered.String(); line != "" {
+		fmt.Fprintf(w, "\n%s\n", line)
+	}
+	p.writeHostLines(w, findingsBesideOverview)
+	p.writeHostLines(p.env.Err, p.hostNotes)
+}
+
+// hostsCell names hosts, and counts them if their names are too long.
+func hostsCell(hosts []string) string {
+	folded := nodeset.Fold(hosts)
+	if len(hosts) == 1 || len(folded) <= hostsWidth {
+		return folded
+	}
+	return fmt.Sprintf("%s (%d)", display.Truncate(folded, hostsWidth), len(hosts))
+}
+
+// findingsBesideOverview returns the findings of a host that its row in the table does not already show.
+func findingsBesideOverview(h *patching.Host) []string {
+	findings := h.Findings()
+	if h.Verdict() == patching.Compliant {
+		return findings
+	}
+
+	why := h.Trouble().Why
+	if why == "" || len(why) > whyWidth {
+		return findings
+	}
+	return slices.DeleteFunc(findings, func(finding string) bool { return finding == why || strings.HasSuffix(finding, ": "+why) })
+}
