@@ -91,6 +91,8 @@ func exportPatchReport(ctx context.Context, c *caller, req struct{ ID, Format st
 		return "", err
 	}
 	if req.Format == "html" {
+		const allHosts = false
+		report.AddOverview(ctx, c.api, allHosts)
 		return report.HTML(), nil
 	}
 

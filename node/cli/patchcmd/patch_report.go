@@ -26,6 +26,7 @@ func patchReportCommand(env *cmdenv.Env) *cli.Command {
 and what it is missing now. RUN is the ID of a window's run, a rollout or a patch command,
 or the start of one. The default is the newest run; --since selects all runs of a period.
 The table shortens long lists. The exit code does not depend on the outcomes.
+The HTML page opens with the summary of "fleet patch status" and a trend of four weeks.
 
 To get the report by mail after each run, use "fleet notify put NAME --on patch-report".
 
@@ -115,6 +116,10 @@ func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	report, err := patchreport.Read(c.Context, api, req, env.Now())
 	if err != nil {
 		return err
+	}
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormHTML {
+		allHosts := id == "" && req.Window == ""
+		report.AddOverview(c.Context, api, allHosts)
 	}
 	env.Notes(report.Notes)
 	if len(report.Runs) == 0 {

@@ -26,6 +26,13 @@ type Report struct {
 	Made  time.Time `json:"Made"`
 	Runs  []Run     `json:"Runs"`
 	Notes []string  `json:"Notes,omitempty"`
+
+	present *patching.Set // the hosts of the runs
+
+	// AddOverview sets these.
+	overview         *patching.Overview
+	overviewIsOfRuns bool // it does not cover the whole fleet
+	trend            []trendPoint
 }
 
 // Run is one run, with the worst hosts first.
@@ -86,7 +93,9 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 
 	report := &Report{Made: now.UTC().Truncate(time.Second), Runs: []Run{}}
 	present := patching.NewSet(nodes, now)
-	if err := loadPresentState(ctx, api, present); err != nil { // the outcomes are still worth having
+	report.present = present
+	const addOtherHosts = false
+	if err := loadPresentState(ctx, api, present, addOtherHosts); err != nil { // the outcomes are still worth having
 		report.Notes = append(report.Notes, "the hosts' patch state cannot be read: "+err.Error())
 		clear(present.Hosts)
 	}
@@ -107,8 +116,7 @@ func Read(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 }
 
 // loadPresentState drops the hosts that have left the fleet from set, and loads the others' reports.
-func loadPresentState(ctx context.Context, api *client.Client, set *patching.Set) error {
-	const addOtherHosts = false
+func loadPresentState(ctx context.Context, api *client.Client, set *patching.Set, addOtherHosts bool) error {
 	if err := set.HostsOfTheDay(ctx, api, addOtherHosts); err != nil {
 		return err
 	}

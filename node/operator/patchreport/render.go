@@ -3,7 +3,6 @@ package patchreport
 import (
 	"cmp"
 	"fmt"
-	"html"
 	"math"
 	"slices"
 	"strconv"
@@ -239,55 +238,4 @@ func (r *Report) Records() [][]string {
 		}
 	}
 	return rows
-}
-
-const htmlHead = `<!DOCTYPE html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width">
-<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
-<title>Patch report</title>
-<style>
-body { font: 14px/1.4 system-ui, sans-serif; margin: 2em }
-h2 { font-size: 1.1em; margin-top: 2em }
-table { border-collapse: collapse; width: 100% }
-th, td { border-bottom: 1px solid #ccc; padding: .4em .6em; text-align: left; vertical-align: top }
-.problem { background: #fdecea }
-</style>
-<h1>Patch report</h1>
-`
-
-// HTML renders the report as a page that loads nothing.
-func (r *Report) HTML() string {
-	var b strings.Builder
-	b.WriteString(htmlHead)
-	made := r.Made.Format("2006-01-02 15:04 UTC")
-	introduction := fmt.Sprintf("%s. What is left to do is as of %s.", operator.Count(len(r.Runs), "run"), made)
-	writeElements(&b, "p", introduction)
-	writeElements(&b, "p", r.Notes...)
-
-	for _, run := range r.Runs {
-		writeElements(&b, "h2", run.Title())
-		b.WriteString("<table>\n<tr>\n")
-		writeElements(&b, "th", Columns...)
-		b.WriteString("</tr>\n")
-
-		for _, h := range run.Hosts {
-			class := textIf(h.Problem(), ` class="problem"`)
-			b.WriteString("<tr" + class + ">\n")
-			writeElements(&b, "td", h.Cells(math.MaxInt)...)
-			b.WriteString("</tr>\n")
-		}
-		b.WriteString("</table>\n")
-	}
-	return b.String() + "</html>\n"
-}
-
-// writeElements writes one HTML element for each text. A text can come from a host, so both its
-// control characters and its markup are escaped.
-func writeElements(b *strings.Builder, tag string, texts ...string) {
-	for _, text := range texts {
-		printable := operator.Escape(text)
-		fmt.Fprintf(b, "<%s>%s</%s>\n", tag, html.EscapeString(printable), tag)
-	}
 }
