@@ -108,7 +108,8 @@ func (w *worker) describeRefreshFailure() string {
 	case w.order.Snapshot != nil:
 		return "cannot read all package sources: " + w.saved.Refresh
 	}
-	return "cannot refresh the package sources; fix or disable the failing source, then scan again: " + w.saved.Refresh
+	return "cannot refresh the package sources; fix the failing source, or disable it if no installed package comes from it, " +
+		"then scan again: " + w.saved.Refresh
 }
 
 // reportDoubts adds the reasons why a scan may have missed updates to the report. With any such

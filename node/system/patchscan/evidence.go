@@ -36,6 +36,10 @@ func (f *Found) Doubts(b *definition.Baseline, note func(format string, args ...
 		return append(doubts, "the package database lists no packages; repair it and scan again")
 	case len(f.Sources) == 0:
 		return append(doubts, "no package source is enabled, or all are empty; configure one and scan again")
+	case len(f.Core) > 0 && !slices.ContainsFunc(f.Sources, offersBase):
+		const text = "no source offers the base system: none of %s has any of the packages %s; " +
+			"enable or repair the distribution's repository, or include it in the mirror or snapshot, and scan again"
+		return append(doubts, fmt.Sprintf(text, sourceNames(f.Sources), strings.Join(f.Core, ", ")))
 	}
 
 	rules := f.applicableRules(b, note)
@@ -107,6 +111,8 @@ var advisoryKeys = []string{"CLASSIFICATION", "SEVERITY", "ADVISORY_ID", "CVE_ID
 func (f *Found) Classifies() bool { return slices.ContainsFunc(f.Sources, classifies) }
 
 func classifies(s *Source) bool { return s.Classifies }
+
+func offersBase(s *Source) bool { return s.Base }
 
 // evidenceGaps describes the updates whose approval depends on data that their source lacks.
 type evidenceGaps struct {

@@ -12,6 +12,7 @@ type Source struct {
 	Names      []string // for the Repository filter; the first one is displayed
 	Origin     string   // publisher, where fixes are known only by their source
 	Classifies bool     // the repository marks its security updates
+	Base       bool     // it offers the host's base system
 }
 
 // Update is an available version that would replace an installed package: a newer one,
@@ -44,6 +45,8 @@ type Found struct {
 	Problems []string              // why sources are unreliable despite a successful refresh, with the remedy
 	Notes    []string
 	Like     *patchspec.Reference // the reference hosts whose versions to install, or nil; set by the caller
+
+	Core []string // the installed packages by which a Base source is recognized, such as glibc
 
 	Listed []patchspec.Target // the installed versions that a repository still has
 

@@ -117,6 +117,8 @@ func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Packag
 //
 // It also records the package in each list that has it, which addSources needs.
 func (p *policy) addUpdatesAndFixes(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
+	p.markBase(f, installed, lists)
+
 	id := installed.ID()
 	var candidate policyVersion
 	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {

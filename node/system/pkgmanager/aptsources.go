@@ -25,6 +25,9 @@ type aptList struct {
 	packages    map[string]bool // installed packages of which this list has any version
 }
 
+// official reports whether the distribution itself publishes the list.
+func (l *aptList) official() bool { return l.Origin == "Debian" || l.Origin == "Ubuntu" }
+
 // config reads one setting of apt. A key that ends in "/b" is read as a Boolean.
 func (a *apt) config(ctx context.Context, key string) (string, error) {
 	out, err := a.Read(ctx, "apt-config", "shell", "V", key) // prints V='value'
@@ -42,11 +45,12 @@ func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList
 	if len(all) == 0 {
 		return nil
 	}
+	f.Core = installedAmong(f, coreDebs)
 
 	// apt has no advisories: an update is a security fix if it is in a suite such as
 	// bookworm-security. So the other updates are known to be non-security only if the host has the
-	// distribution's security suite. Assume that the largest list is the distribution's.
-	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
+	// distribution's security suite.
+	distribution := distributionList(all)
 	hasSecuritySuite := slices.ContainsFunc(all, distribution.securedBy)
 
 	a.checkStale(f, distribution, all)
@@ -192,9 +196,9 @@ func parseLists(out, codename string) (all []*aptList) {
 			}
 		}
 
-		official := l.Origin == "Debian" || l.Origin == "Ubuntu"
 		codenamesKnown := codename != "" && v["Codename"] != ""
-		l.foreign = official && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
+		l.foreign = l.official() && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
+		l.Base = l.isOfficialSecurity()
 		all = append(all, l)
 	}
 	return all

@@ -91,6 +91,7 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 			f.Sources = append(f.Sources, &r.Source)
 		}
 	}
+	c.markBase(f)
 	m.checkStale(f, c)
 
 	// Updates come before fixes, because they decide which fixes apply.

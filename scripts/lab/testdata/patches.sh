@@ -57,6 +57,8 @@ publish() {
 
 case $1 in
 mirror)
+	# Hosts have the machine's packages, so they need a source for a base system. apt never downgrades to this.
+	deb main libc6 0.1
 	for name in lab-secure lab-plain lab-rejected lab-held lab-script lab-preinst lab-asks lab-needs; do deb main $name 1.0; done
 	service lab-daemon 'ExecStart=/bin/sleep infinity' 'systemctl restart lab-daemon || true'
 	deb main lab-daemon 1.0

@@ -17,6 +17,9 @@ for name in lab-app lab-tool lab-lib; do
 	} >/root/build/DEBIAN/control
 	dpkg-deb -Znone --root-owner-group -b /root/build "pool/${name}_$version.deb"
 done
+# A host with the machine's packages needs a source for a base system. apt never downgrades to this.
+printf 'Package: libc6\nVersion: 0.1\nArchitecture: all\nMaintainer: Test <test@example.org>\nDescription: test\n' >/root/build/DEBIAN/control
+dpkg-deb -Znone --root-owner-group -b /root/build pool/libc6_0.1.deb
 apt-ftparchive packages pool >dists/lab-security/main/binary-all/Packages
 cd dists/lab-security
 xz -k main/binary-all/Packages
