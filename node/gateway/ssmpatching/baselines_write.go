@@ -134,8 +134,9 @@ func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baselin
 	for _, name := range []string{"ClientToken", "Tags", "Replace", baselineSourcesField} {
 		delete(fields, name)
 	}
+	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == nil }) // a field that is not set
 	fields["OperatingSystem"] = old.OperatingSystem
-	sent, err := definition.ParseBaseline([]byte(shapes.Encode(fields)))
+	sent, err := definition.ParseNewBaseline([]byte(shapes.Encode(fields)))
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,9 @@ const PatchDelivery = 10 * time.Minute
 // fleet first saw the updates that wait for approval.
 func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []string, err error) {
 	req := &c.request
+	if err := commandbuild.CheckBaselineOverride(req.Parameters); err != nil {
+		return nil, err
+	}
 	if chosen := req.Parameters["Baselines"]; definition.IsBound(chosen) {
 		// Mark the baselines as explicitly chosen, so that a rerun keeps them.
 		req.Parameters["Baselines"] = append(slices.Clip(chosen), definition.ExplicitBaselines)

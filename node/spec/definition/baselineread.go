@@ -93,6 +93,16 @@ func take(m map[string]any, key string) any {
 	return v
 }
 
+// rejectBlanks reports those of keys that m has without a value. In a stored baseline they count as
+// absent, which can approve updates that the author meant to delay or exclude.
+func (r *baselineReader) rejectBlanks(where string, m map[string]any, keys ...string) {
+	for _, key := range keys {
+		if v, present := m[plainKey(key)]; r.strict && present && v == nil {
+			r.errorf("%s%s is empty: give it a value, or remove the key", where, key)
+		}
+	}
+}
+
 // rejectUnknown reports the keys that remain in m as unknown.
 func (r *baselineReader) rejectUnknown(where string, m map[string]any, known string) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -174,6 +184,7 @@ func (r *baselineReader) readBaseline(m map[string]any) *Baseline {
 	}
 
 	r.rejectSources(take(m, "sources"))
+	r.rejectBlanks("", m, "GlobalFilters", "ApprovalRules")
 	b.Global = r.readFilters("GlobalFilters", take(m, "globalfilters"))
 	b.Rules = r.readApprovalRules(take(m, "approvalrules"))
 
@@ -197,6 +208,7 @@ func (r *baselineReader) rejectSources(sources any) {
 func (r *baselineReader) readApprovalRules(v any) (rules []Rule) {
 	if wrapped, ok := v.(map[string]any); ok {
 		m := r.readMap("ApprovalRules", wrapped)
+		r.rejectBlanks("ApprovalRules: ", m, "PatchRules")
 		v = take(m, "patchrules")
 		r.rejectUnknown("ApprovalRules: ", m, "PatchRules")
 	}
@@ -210,6 +222,9 @@ func (r *baselineReader) readApprovalRules(v any) (rules []Rule) {
 	}
 
 	for i, item := range list {
+		if r.strict && item == nil {
+			r.errorf("rule %d is empty, so it would approve every security fix at once: complete it, or remove its dash", i+1)
+		}
 		rules = append(rules, r.readRule(fmt.Sprintf("rule %d: ", i+1), item))
 	}
 	return rules
@@ -217,6 +232,11 @@ func (r *baselineReader) readApprovalRules(v any) (rules []Rule) {
 
 func (r *baselineReader) readRule(where string, v any) Rule {
 	m := r.readMap(where+"the rule", v)
+	r.rejectBlanks(where, m, "ComplianceLevel", "EnableNonSecurity", "PatchFilterGroup")
+	if m["approveafterdays"] == nil && m["approveuntildate"] == nil { // programs write null for the unused one
+		r.rejectBlanks(where, m, "ApproveAfterDays", "ApproveUntilDate")
+	}
+
 	rule := Rule{
 		Level:       r.readEnum(where+"ComplianceLevel", take(m, "compliancelevel"), Levels),
 		NonSecurity: r.readBool(where+"EnableNonSecurity", take(m, "enablenonsecurity")),
@@ -279,6 +299,7 @@ func (r *baselineReader) readApproveAfterDays(where string, v any) (days int) {
 // readFilters reads {PatchFilters: [{Key, Values}]}.
 func (r *baselineReader) readFilters(where string, v any) (all []Filter) {
 	m := r.readMap(where, v)
+	r.rejectBlanks(where+": ", m, "PatchFilters")
 	filters := take(m, "patchfilters")
 	list, isList := filters.([]any)
 	hasOtherKeys := len(m) > 0
@@ -294,7 +315,10 @@ func (r *baselineReader) readFilters(where string, v any) (all []Filter) {
 		r.errorf("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
 	}
 
-	for _, item := range list {
+	for i, item := range list {
+		if r.strict && item == nil {
+			r.errorf("%s: filter %d is empty: complete it, or remove its dash", where, i+1)
+		}
 		fields := r.readMap(where, item)
 		all = append(all, Filter{
 			Key:    r.readEnum(where+": Key", take(fields, "key"), r.keys),
