@@ -107,9 +107,9 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 	// the host first saw it. Each lookup also adds the version to offered, which replaces seen below.
 	offered := FirstSeen{}
 	for _, p := range f.Newest() {
-		firstSeen := func(version string) time.Time {
+		firstSeen := func(version string, existedBy time.Time) time.Time {
 			key := p.ID() + " " + version
-			offered[key] = cmp.Or(seen[key], now)
+			offered[key] = earlier(cmp.Or(offered[key], seen[key], now), existedBy)
 			return offered[key]
 		}
 		var verdicts []verdict

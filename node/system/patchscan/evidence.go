@@ -159,7 +159,7 @@ func (f *Found) advisoryDoubts(b *definition.Baseline, rules hostRules, note fun
 // It examines each package's offers from the newest, and ignores approval dates.
 func (f *Found) findGaps(b *definition.Baseline, rules hostRules) evidenceGaps {
 	gaps := evidenceGaps{noneClassifies: !f.Classifies()}
-	undated := func(string) time.Time { return time.Time{} }
+	undated := func(string, time.Time) time.Time { return time.Time{} }
 
 	for _, p := range f.Newest() {
 		var sources []*Source

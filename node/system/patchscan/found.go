@@ -31,6 +31,7 @@ type Fix struct {
 	Origin         string    // if set, only later versions from this origin are known to have it
 	IDs            []string  // the advisory, then its CVEs
 	Released       time.Time // zero if not published
+	Revised        time.Time // if set, the advisory was saved again then, and may have gained this version
 
 	properties map[string][]string // Windows updates only, by filter key
 }

@@ -25,6 +25,22 @@ type offer struct {
 	secures bool  // this is the oldest offer that contains one of the security fixes
 }
 
+// firstSeenFunc returns when a version of a package was first seen. If the version is known to have
+// existed by an earlier time, that time is recorded instead.
+type firstSeenFunc func(version string, existedBy time.Time) time.Time
+
+// date returns when the waiting period of a fix starts. A revised advisory gained the version at some
+// time between its two dates, so the first sight of the version decides. Later revisions do not move that.
+func (fix *Fix) date(firstSeen firstSeenFunc) time.Time {
+	if !fix.Released.IsZero() && fix.Revised.IsZero() {
+		return fix.Released
+	}
+	if seen := firstSeen(fix.Version, fix.Revised); seen.After(fix.Released) {
+		return seen
+	}
+	return fix.Released
+}
+
 // namedIn reports whether a baseline's list names the offer, or the package that it obsoletes.
 func (o *offer) namedIn(list []string, p *patchspec.Package) bool {
 	if patchspec.MatchesList(list, o.Target, o.sum.IDs) {
@@ -75,7 +91,7 @@ func (f *Found) missingFixes(p *patchspec.Package) []Fix {
 // a mirror that prunes versions does not delay approval. It also justifies later versions in
 // the same repository, from their own dates. A fix that no source has gets an offer that
 // cannot be installed.
-func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time.Time) (all []*offer) {
+func (f *Found) offers(p *patchspec.Package, firstSeen firstSeenFunc) (all []*offer) {
 	for _, u := range f.Updates[p.ID()] {
 		isReplacement := u.Name != p.Name
 		if isReplacement || f.Compare(u.Version, p.Version) > 0 {
@@ -112,15 +128,15 @@ func (f *Found) offers(p *patchspec.Package, firstSeen func(version string) time
 }
 
 // attachFixes fills in the fixes and grounds of a package's offers. Both lists are newest first.
-func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version string) time.Time) {
+func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen firstSeenFunc) {
 	// Go from old to new, so that the first offer found with a fix is the oldest one.
 	oldestWithFix := make([]*offer, len(fixes))
 	for _, o := range slices.Backward(all) {
 		// The date of a version is that of its own fix, if published, or else when it was first seen.
-		date := firstSeen(o.Version)
+		date := firstSeen(o.Version, time.Time{})
 		ownFix := slices.IndexFunc(fixes, func(fix Fix) bool { return fix.Name == o.Name && fix.Version == o.Version })
 		if ownFix >= 0 {
-			date = cmp.Or(fixes[ownFix].Released, date)
+			date = fixes[ownFix].date(firstSeen)
 		}
 
 		// A version without a fix of its own can be approved as a plain update.
@@ -152,13 +168,11 @@ func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version st
 }
 
 // introduceFix adds a fix to the grounds of the oldest offer that contains it, with the fix's own date.
-func (o *offer) introduceFix(fix Fix, firstSeen func(version string) time.Time) {
+func (o *offer) introduceFix(fix Fix, firstSeen firstSeenFunc) {
 	if fix.Classification == patchspec.SecurityClass {
 		o.secures = true
 	}
-	if fix.Released.IsZero() {
-		fix.Released = firstSeen(fix.Version)
-	}
+	fix.Released = fix.date(firstSeen)
 	o.grounds = append(o.grounds, fix)
 }
 

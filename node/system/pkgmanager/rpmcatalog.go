@@ -100,6 +100,12 @@ func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
 	}
 	modules := pkgtool.ReadSections(m.Path("/etc/dnf/modules.d/*.module"))
 	errata.assign(f, c, installed, modules)
+
+	if d, isDnf := m.frontend.(*dnf); isDnf {
+		if err := d.dateOriginalFixes(ctx, f); err != nil {
+			return nil, err
+		}
+	}
 	return f, nil
 }
 

@@ -91,7 +91,7 @@ func (a *advisory) fix() *patchscan.Fix {
 		x.Severity = "" // Unspecified, Unknown, N/A
 	}
 	if updated := a.Updated.time(); updated.After(x.Released) {
-		x.Released = updated
+		x.Revised = updated
 	}
 
 	for _, r := range a.References {
@@ -128,8 +128,9 @@ func (c *catalog) readErrata(ctx context.Context, installed map[string][]*patchs
 			if len(a.Collections) > 0 {
 				c.repos[id].Classifies = true
 			}
-			if released := a.fix().Released; released.After(c.repos[id].lastAdvisory) {
-				c.repos[id].lastAdvisory = released
+			fix := a.fix()
+			if saved := cmp.Or(fix.Revised, fix.Released); saved.After(c.repos[id].lastAdvisory) {
+				c.repos[id].lastAdvisory = saved
 			}
 			e.add(a, c, installed)
 			if len(e.all) > maxErrata {

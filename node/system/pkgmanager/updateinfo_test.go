@@ -54,7 +54,7 @@ func TestUpdateinfoFiles(t *testing.T) {
 func TestUpdateinfoDates(t *testing.T) {
 	for _, text := range []string{"1577923200", "2020-01-02", "2020-01-02 00:00", "2020-01-02 00:00:00", "2020-01-02 00:00:00 UTC", "2020-01-02T01:00:00+01:00"} {
 		a := advisory{Issued: advisoryDate{"2019-01-01"}, Updated: advisoryDate{text}}
-		same(t, text, a.fix().Released.Format(time.DateTime), "2020-01-02 00:00:00")
+		same(t, text, a.fix().Revised.Format(time.DateTime), "2020-01-02 00:00:00")
 	}
 }
 
