@@ -72,7 +72,7 @@ func describeBaselines(
 		return nil, err
 	}
 
-	// fleet also predefines baselines for systems that SSM's OperatingSystem cannot name. Omit those.
+	// fleet also predefines baselines that SSM does not have. Omit those.
 	isFleetOnly := func(b baseline) bool { return b.predefined() && !strings.HasPrefix(b.name, "AWS-") }
 	listed := slices.DeleteFunc(slices.Clone(all), isFleetOnly)
 

@@ -45,6 +45,10 @@ var Levels = []string{"CRITICAL", "HIGH", "MEDIUM", "LOW", "INFORMATIONAL", "UNS
 // one without a space.
 const PatchGroup = "PatchGroup"
 
+// ReleaseRepository is a value of the filter REPOSITORY. It selects the suite of the host's release of
+// Debian or Ubuntu, which receives Debian's point releases. A pattern with wildcards does not stand for it.
+const ReleaseRepository = "fleet:release"
+
 // Windows is the OperatingSystem of Windows hosts.
 const Windows = "WINDOWS"
 

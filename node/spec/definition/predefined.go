@@ -28,20 +28,27 @@ var predefined = map[string]struct{ name, rules string }{
 	Windows:                   {"AWS-DefaultPatchBaseline", windowsOS},
 }
 
-// optional are the predefined Windows baselines that apply only where they are chosen.
-var optional = map[string]string{
-	"AWS-WindowsPredefinedPatchBaseline-OS":              windowsOS,
-	"AWS-WindowsPredefinedPatchBaseline-OS-Applications": windowsOSAndApplications,
+// optional are the predefined baselines that apply only where they are chosen.
+var optional = map[string]struct{ system, rules string }{
+	"AWS-WindowsPredefinedPatchBaseline-OS":              {Windows, windowsOS},
+	"AWS-WindowsPredefinedPatchBaseline-OS-Applications": {Windows, windowsOSAndApplications},
+	"Fleet-DebianUnattendedUpgrades":                     {"DEBIAN", securityOrRelease},
+	"Fleet-UbuntuUnattendedUpgrades":                     {"UBUNTU", securityOrRelease},
 }
 
 // OptionalBaseline reports whether a baseline is predefined, but not its system's default.
-func OptionalBaseline(name string) bool { return optional[name] != "" }
+func OptionalBaseline(name string) bool { return optional[name].system != "" }
 
 // These are the approval rules of the predefined baselines, as YAML.
 const (
 	securityOnly = `ApprovalRules:
   - Priority: [Required, Important, Standard, Optional, Extra]
     ApproveAfterDays: 0
+`
+	securityOrRelease = `ApprovalRules:
+  - Classification: Security
+  - Repository: "` + ReleaseRepository + `"
+    EnableNonSecurity: true
 `
 	important = `ApprovalRules:
   - Classification: Security
@@ -97,8 +104,8 @@ func PredefinedBaselines() (names []string) {
 
 // PredefinedBaseline returns the content of a built-in baseline.
 func PredefinedBaseline(name string) ([]byte, bool) {
-	if OptionalBaseline(name) {
-		return baselineYAML(Windows, optional[name]), true
+	if p, ok := optional[name]; ok {
+		return baselineYAML(p.system, p.rules), true
 	}
 	for system, p := range predefined {
 		if p.name == name {

@@ -66,10 +66,11 @@ type hostRules struct {
 }
 
 // approveWholeRepository reports whether a rule approves updates without advisory data, and is not
-// limited to certain packages. Such a rule implies that security fixes arrive as plain updates.
+// limited to certain packages. Such a rule implies that security fixes arrive as plain updates. A rule
+// for the release's own suite does not, because that suite gets them months late, or never.
 func (rules hostRules) approveWholeRepository() bool {
 	return slices.ContainsFunc(rules.plain, func(filters []definition.Filter) bool {
-		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0
+		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0 && !slices.ContainsFunc(filters, namesRelease)
 	})
 }
 

@@ -13,6 +13,7 @@ type Source struct {
 	Origin     string   // publisher, where fixes are known only by their source
 	Classifies bool     // the repository marks its security updates
 	Base       bool     // it offers the host's base system
+	Release    bool     // definition.ReleaseRepository selects it
 }
 
 // Update is an available version that would replace an installed package: a newer one,

@@ -7,6 +7,7 @@ package patchscan
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
@@ -55,6 +56,9 @@ func (f *Found) filterValues(pkg *patchspec.Package, update *Update, fix *Fix, k
 // may be nil if no filter reads it; callers ensure that with withKeys.
 func (f *Found) matches(filters []definition.Filter, pkg *patchspec.Package, update *Update, fix *Fix) bool {
 	for _, filter := range filters {
+		if namesRelease(filter) && slices.ContainsFunc(update.Sources, isRelease) {
+			continue
+		}
 		values := f.filterValues(pkg, update, fix, filter.Key)
 		if !slices.ContainsFunc(filter.Values, func(pattern string) bool { return definition.Fits(pattern, values) }) {
 			return false
@@ -62,6 +66,14 @@ func (f *Found) matches(filters []definition.Filter, pkg *patchspec.Package, upd
 	}
 	return true
 }
+
+// namesRelease reports whether a filter selects the suite of the host's release.
+func namesRelease(filter definition.Filter) bool {
+	isKeyword := func(value string) bool { return strings.EqualFold(value, definition.ReleaseRepository) }
+	return filter.Key == "REPOSITORY" && slices.ContainsFunc(filter.Values, isKeyword)
+}
+
+func isRelease(s *Source) bool { return s.Release }
 
 // withKeys returns the filters that have one of the given keys.
 func withKeys(filters []definition.Filter, keys ...string) []definition.Filter {

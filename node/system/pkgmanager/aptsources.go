@@ -199,6 +199,9 @@ func parseLists(out, codename string) (all []*aptList) {
 		codenamesKnown := codename != "" && v["Codename"] != ""
 		l.foreign = l.official() && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
 		l.Base = l.isOfficialSecurity()
+
+		// Ubuntu's suites share a codename, and differ by a suffix such as -updates.
+		l.Release = l.official() && codenamesKnown && v["Codename"] == codename && !strings.Contains(v["Suite"], "-")
 		all = append(all, l)
 	}
 	return all
