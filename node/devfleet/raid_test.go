@@ -259,6 +259,9 @@ func byAgent() map[string][]attack {
 		rpc.MethodPackage.Name:    {{"any package", harmless, unary(rpc.MethodPackage, always(rpc.PackageRequest{Name: "my-agent"}))}},
 		rpc.MethodSnapshot.Name:   {{"its own", harmless, unary(rpc.MethodSnapshot, always(rpc.SnapshotRequest{}))}},
 		rpc.MethodFixes.Name:      {{"of all CVEs", harmless, unary(rpc.MethodFixes, always(rpc.FixesRequest{Release: "debian-12", Patterns: []string{"*"}}))}},
+		rpc.MethodMissingFixes.Name: {
+			{"of any release", harmless, unary(rpc.MethodMissingFixes, always(rpc.MissingFixesRequest{Release: "debian-12"}))},
+		},
 		rpc.MethodFetchStored.Name: {{"of a file that is not stored", refused, func(ctx context.Context, r *raid, at endpoint) error {
 			answer, err := rpc.MethodFetchStored.Call(ctx, r.rpc, at.to, rpc.BlobHead{Digest: fleet.Sum([]byte("{}"))}, nil)
 			if err != nil {

@@ -148,8 +148,9 @@ func (l *Library) Data(ctx context.Context, store *state.Store, release advisory
 	return data, set.TooOld(release, l.voter.Stamp())
 }
 
-// Answer registers the RPC by which hosts ask which package versions fix some CVEs.
+// Answer registers the RPCs by which hosts ask which package versions fix some CVEs, and which fixes they lack.
 func (l *Library) Answer(s *rpc.Server) {
+	rpc.MethodMissingFixes.Handle(s, l.answerMissingFixes)
 	rpc.MethodFixes.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.FixesRequest) (*rpc.FixesResponse, error) {
 		store, err := l.voter.Read(ctx)
 		if err != nil {

@@ -38,6 +38,8 @@ type Order struct {
 
 	Fixes *rpc.FixesResponse `json:"Fixes,omitempty"` // for the CVEs in Only, on a host with apt
 
+	Advised *rpc.FixesResponse `json:"Advised,omitempty"` // the imported fixes that a host with apt lacks
+
 	Pins []patchspec.Pin `json:"Pins,omitempty"` // from the host's associations
 
 	Self     fleet.NodeID `json:"Self"`

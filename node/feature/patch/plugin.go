@@ -68,6 +68,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return failedOutcome(err)
 	}
+	o.Advised = p.askMissingFixes(ctx)
 	o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command)
 	if err != nil {
 		return failedOutcome(err)

@@ -83,6 +83,9 @@ func (w *worker) scan(ctx context.Context) error {
 		return err
 	}
 	w.saved.Seen.Learn(w.order.FirstSeen)
+	if err := w.addAdvisedFixes(f); err != nil { // before Recall, which remembers them
+		return err
+	}
 	usesSnapshot := w.order.Snapshot != nil
 	w.saved.Fixes = f.Recall(w.saved.Fixes, usesSnapshot)
 	if err := w.addCVEFixes(f); err != nil {

@@ -6,6 +6,18 @@ type FixesRequest struct {
 	Patterns []string `msgpack:"p,omitempty"`
 }
 
+// MissingFixesRequest asks which fixes a host's source packages lack.
+type MissingFixesRequest struct {
+	Release   string          `msgpack:"r"`
+	Installed []SourceVersion `msgpack:"i,omitempty"`
+}
+
+// SourceVersion is a version of a source package.
+type SourceVersion struct {
+	Source  string `msgpack:"s"`
+	Version string `msgpack:"v"`
+}
+
 // FixesResponse lists the fixes in a fixed order, so that voters agree.
 type FixesResponse struct {
 	Problem string `msgpack:"p,omitempty"` // why the answer is absent, or may be out of date

@@ -122,6 +122,9 @@ var (
 	// A host asks voters which package versions fix some CVEs.
 	MethodFixes = unary[FixesRequest, FixesResponse]("Fixes", fromAgents, searchQuota, 16<<10, 1<<20, 2, 15*time.Second)
 
+	// A host asks voters which fixes its packages lack, according to the imported advisories.
+	MethodMissingFixes = unary[MissingFixesRequest, FixesResponse]("MissingFixes", fromAgents, scanQuota, 512<<10, 1<<20, 2, 15*time.Second)
+
 	// A host asks the leader for permission to install patches, and the leader queries the host
 	// for the installation's status.
 	MethodPatchBegin = unary[PatchBeginRequest, PatchBeginResponse]("PatchBegin", fromAgents, permitQuota, 512<<10, 4<<10, 2, 10*time.Second)

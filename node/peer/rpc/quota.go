@@ -36,6 +36,9 @@ var (
 	// retries for 18 seconds.
 	searchQuota = Quota{"advisory searches", quota.Rate{PerSecond: 0.2, Burst: 20}}
 
+	// A scan reads the advisories of a host's packages. A host asks once or twice for each patch step.
+	scanQuota = Quota{"advisory scans", quota.Rate{PerSecond: 0.5, Burst: 30}}
+
 	// Quorum members are not rate limited, because they are few and carry the work of the whole
 	// fleet.
 	unmetered = Quota{}
