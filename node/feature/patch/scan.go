@@ -95,6 +95,7 @@ func (w *worker) scan(ctx context.Context) error {
 	// Decide fills in the report's patches, and returns when the next waiting update is approved.
 	w.due = f.Decide(w.report, w.baseline, w.order.Only, w.saved.Seen, now())
 	w.reportDoubts(f, refreshProblem)
+	w.noteUncovered()
 
 	w.report.Reboot, w.report.Restart = rebootReasons(w.tools.Path("/"), f)
 	w.markPending()
@@ -141,6 +142,14 @@ func (w *worker) reportDoubts(f *patchscan.Found, refreshProblem string) {
 		doubts = append(doubts, why)
 	}
 	w.report.Unknown = strings.Join(doubts, "; ")
+}
+
+// noteUncovered counts the pending updates that the baseline does not approve. An installation scans
+// several times, so it replaces the earlier counts.
+func (w *worker) noteUncovered() {
+	others := slices.DeleteFunc(w.report.Notes, func(note string) bool { return slices.Contains(w.uncovered, note) })
+	w.uncovered = patchscan.UncoveredNotes(w.report)
+	w.report.Notes = append(others, w.uncovered...)
 }
 
 // markDrained reports a host that its --before script took out of service, and that is not back yet.

@@ -65,6 +65,7 @@ type worker struct {
 	unlike error                // why Order.Like does not apply to this host
 
 	unfixable map[string]string // by CVE of Order.Fixes, why a package stays affected
+	uncovered []string          // the last scan's notes on updates that the baseline does not approve
 }
 
 // work runs an order and stores its report, all under the host's patch lock. restart
