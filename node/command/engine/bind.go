@@ -43,6 +43,11 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
+	if r.Features() < entry.TrustLevel { // all voters must derive the same record
+		if err := commandbuild.RejectNewBaseline(task); err != nil {
+			return nil, err
+		}
+	}
 	req, err := commandbuild.Task(commandbuild.StoreFunc(r.findReadableDefinition), task, pseudo)
 	if err != nil {
 		return nil, err

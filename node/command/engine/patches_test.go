@@ -78,3 +78,23 @@ func TestUnrunnablePatchTasks(t *testing.T) {
 	check("none of the canaries", task{CanaryHosts: new(named("c"))})
 	check("requires root", task{RunAs: "www"})
 }
+
+// Voters of 0.5.0 lack this baseline, so the others must fail the task like them until all are upgraded.
+func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
+	start := func(w *world, level uint32) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+		scan := task{Name: "p", Patch: fleet.PatchScan, Baseline: "Fleet-DebianUnattendedUpgrades", Targets: []fleet.WindowTarget{named("a")}}
+		w.put("ada", scan)
+		w.tick(time.Hour)
+	}
+	scenarios(t, map[string]func(*world){
+		"beside voters of 0.5.0": func(w *world) {
+			start(w, entry.TrustLevel-1)
+			w.want("Failed: p[] Failed", `baseline "Fleet-DebianUnattendedUpgrades" not found`)
+		},
+		"at level 8": func(w *world) {
+			start(w, entry.TrustLevel)
+			w.want("InProgress: p[a] InProgress")
+		},
+	})
+}

@@ -1,12 +1,14 @@
 package commandbuild
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
 
@@ -65,11 +67,25 @@ func BuiltInBaseline(asked string) (*fleet.DefinitionView, error) {
 	content, ok := definition.PredefinedBaseline(name)
 	versionExists := selector == "" || selector == "1"
 	if !ok || !versionExists {
-		return nil, fleet.Errorf(fleet.NotFound, "baseline %q not found", asked).
-			WithHint("predefined baselines: %s", strings.Join(definition.PredefinedBaselines(), ", "))
+		return nil, errNoBuiltInBaseline(asked)
 	}
 
 	v := &fleet.DefinitionView{Name: name, Version: 1, Newest: 1, SHA256: fleet.Sum(content).String()}
 	v.SetBytes(content)
 	return v, nil
+}
+
+// errNoBuiltInBaseline must stay as it is in release 0.5.0, because a run can store its hint.
+func errNoBuiltInBaseline(asked string) error {
+	names := slices.DeleteFunc(definition.PredefinedBaselines(), definition.UnattendedUpgradesBaseline)
+	return fleet.Errorf(fleet.NotFound, "baseline %q not found", asked).WithHint("predefined baselines: %s", strings.Join(names, ", "))
+}
+
+// RejectNewBaseline returns the error that voters of release 0.5.0 get for a task, if they lack its baseline.
+func RejectNewBaseline(t *fleet.WindowTask) error {
+	name, _ := fleet.CutSelector(t.Baseline)
+	if t.Script != "" || t.Patch == "" || !definition.UnattendedUpgradesBaseline(name) {
+		return nil
+	}
+	return window.InField("Baseline", errNoBuiltInBaseline(t.Baseline))
 }

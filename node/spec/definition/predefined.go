@@ -39,6 +39,9 @@ var optional = map[string]struct{ system, rules string }{
 // OptionalBaseline reports whether a baseline is predefined, but not its system's default.
 func OptionalBaseline(name string) bool { return optional[name].system != "" }
 
+// UnattendedUpgradesBaseline reports whether a baseline is one of those that release 0.6.0 adds.
+func UnattendedUpgradesBaseline(name string) bool { return optional[name].rules == securityOrRelease }
+
 // These are the approval rules of the predefined baselines, as YAML.
 const (
 	securityOnly = `ApprovalRules:

@@ -108,6 +108,9 @@ func (x *Export) baselines(s *exportspec.Sources) (all []*definition.Baseline, _
 	system, _ := patchspec.OSRelease(s.Release).System()
 	contents := slices.Clone(x.Request.Baselines)
 	for _, name := range definition.PredefinedBaselines() {
+		if definition.OptionalBaseline(name) {
+			continue // few hosts use it, and it would enlarge every bundle; a stored copy is in the request
+		}
 		content, _ := definition.PredefinedBaseline(name)
 		contents = append(contents, content)
 	}
