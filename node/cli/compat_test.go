@@ -32,7 +32,12 @@ type correction struct {
 }
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
-var corrections = []correction{}
+var corrections = []correction{
+	{script: "patch-report", line: 16, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
+	{script: "patch-report", line: 18, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
+}
+
+const newServicesColumn = "the CSV did not mention a service that is down; it has a trailing column for that"
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // Widths of the columns of hosts and reasons, with which a row fits most terminals.
@@ -45,9 +46,10 @@ func hostsCell(hosts []string) string {
 	return fmt.Sprintf("%s (%d)", display.Truncate(folded, hostsWidth), len(hosts))
 }
 
-// findingsBesideOverview returns the findings of a host that its row in the table does not already show.
+// findingsBesideOverview returns the findings of a host that the overview does not already show.
 func findingsBesideOverview(h *patching.Host) []string {
-	findings := h.Findings()
+	countsUpdates := func(finding string) bool { return strings.HasPrefix(finding, "note: "+patchspec.UncoveredNote) }
+	findings := slices.DeleteFunc(h.Findings(), countsUpdates)
 	if h.Verdict() == patching.Compliant {
 		return findings
 	}

@@ -48,7 +48,7 @@ func troubledFleet() *patchView {
 	waiting.State = patchspec.InstalledOther
 
 	serviceDown := scanned()
-	serviceDown.Stopped = []string{"shop"}
+	serviceDown.Stopped = []string{"shop.service (failed)"}
 	needsReboot := scanned(patchspec.Patch{Name: "linux.amd64", State: patchspec.PendingReboot, InstalledTime: daysAgo(2)})
 	needsReboot.Reboot = []string{"kernel 6.1.140"}
 	needsRestart := scanned()
@@ -57,6 +57,7 @@ func troubledFleet() *patchView {
 	noSource.Unknown = "no package source is enabled, or all are empty; configure one and scan again"
 	patchedButDrained := scanned(notApproved, waiting)
 	patchedButDrained.Drained = "--after failed"
+	patchedButDrained.Notes = []string{patchspec.UncoveredNote + "1 pending update"}
 
 	return viewOf(map[string]*patchspec.Report{
 		"web1": scanned(missing("openssl", "Critical", 3), missing("curl", "", 1), notApproved),
@@ -79,7 +80,7 @@ func TestStatusByHost(t *testing.T) {
 	const want = `1 of 9 hosts is patched
 
 HOSTS     STATE           WHY                                               SINCE
-app1      service down    shop                                              -
+app1      service down    shop.service (failed)                             -
 web[1-2]  2 missing       1 critical: openssl                               9 days
 web3      1 missing       curl                                              24 hours
 db1       reboot needed   kernel 6.1.140                                    2 days

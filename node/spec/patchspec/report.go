@@ -117,6 +117,9 @@ type Report struct {
 // ScanFormat is the Report.Format of this release.
 const ScanFormat = 2
 
+// UncoveredNote starts the note that counts the pending updates which a host's baseline does not approve.
+const UncoveredNote = "the baseline does not cover "
+
 // Withheld counts the packages with a security fix that an installation leaves out.
 type Withheld struct {
 	Waiting    int `json:"Waiting"` // approval date not reached

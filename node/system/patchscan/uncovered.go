@@ -25,7 +25,7 @@ func UncoveredNotes(r *patchspec.Report) (notes []string) {
 		notes = append(notes, "no advisory lists "+pendingUpdates(unlisted)+", which may include security fixes")
 	}
 	if others > 0 {
-		notes = append(notes, "the baseline does not cover "+pendingUpdates(others))
+		notes = append(notes, patchspec.UncoveredNote+pendingUpdates(others))
 	}
 	return notes
 }
