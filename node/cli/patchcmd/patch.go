@@ -52,6 +52,7 @@ func withCommonFlags(groups ...[]cli.Flag) []cli.Flag {
 
 // PatchCommand returns "fleet patch".
 func PatchCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(byHost, byPatch), "patch status --by")
 	strictFlag := []cli.Flag{
 		opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 	}
