@@ -88,6 +88,10 @@ func (w *world) planUpgrade(credential, binary string) (report upgradecheck.Repo
 	return report, messages.String()
 }
 
+// hostNotes matches the notes that precede a plan. They follow the hosts' inventories, which are still
+// arriving in a new fleet, so they can differ between two plans.
+var hostNotes = regexp.MustCompile(`\A(note: .*\n)*`)
+
 // wantStops checks that a report is complete, and lists exactly this work.
 func (w *world) wantStops(report upgradecheck.Report, want ...string) {
 	w.t.Helper()
@@ -116,7 +120,7 @@ func TestUpgradeListsWhatStops(t *testing.T) {
 	t.Log(printed)
 	w.wantStops(report, denied...)
 	_, err := w.fleet("this", "upgrade", "--file", this)
-	w.wantError("the real upgrade", err, printed)
+	w.wantError("the real upgrade", err, hostNotes.ReplaceAllString(printed, ""))
 
 	// The list depends on the binary's feature level.
 	report, _ = w.planUpgrade("credential", Binary(t, "0.5.0"))
@@ -130,7 +134,7 @@ func TestUpgradeListsWhatStops(t *testing.T) {
 		{"credential", nextLevelBinary(t), "this client is older than the binary"},
 	} {
 		_, got := w.planUpgrade(gap.credential, gap.binary)
-		if !strings.Contains(got, "not checked whether the upgrade stops standing work: "+gap.want) || strings.Contains(got, "denies no") {
+		if !strings.Contains(got, "not checked whether the upgrade stops standing work: "+gap.want) || strings.Contains(got, "the upgrade stops no") {
 			t.Errorf("got the plan:\n%s\nwant it to report that %s", got, gap.want)
 		}
 	}
