@@ -19,9 +19,11 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 # The tag omits an unused Markdown parser that would be initialized at every start.
 export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
-# These front ends are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
+# These packages are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
 # So does less padding between functions.
-SMALL := $(foreach package,cli/... operator/... console gateway/...,-gcflags=fleet/node/$(package)=-l)
+NOT_INLINED := cli/... operator/... console gateway/... \
+	feature/patch... feature/resource/... feature/softwarepkg feature/ssologin system/service
+SMALL := $(foreach package,$(NOT_INLINED),-gcflags=fleet/node/$(package)=-l)
 GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -funcalign=16 -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build
@@ -94,9 +96,9 @@ test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, instal
 test-sso: $(WEB_MODULES) ## as root: test single sign-on against an OIDC provider, slapd and Samba, from the CLI and in Chromium
 	scripts/sso/run.sh
 
-# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 59 MiB.
+# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 58 MiB.
 MAX_BINARY := 67108864
-MAX_LINUX  := 61865984
+MAX_LINUX  := 60817408
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
 
 # One architecture of each other system is enough to cover every build constraint.
