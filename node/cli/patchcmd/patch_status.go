@@ -56,10 +56,11 @@ func patchStatus(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	form := cmdenv.Opt.Output.Get(c)
+	tableByHost := by == byHost || (by == "" && env.OutTTY)
 	switch {
 	case form == cmdenv.FormCSV && by == byPatch:
 		return cmdenv.WriteRows(env.Out, patchRecords(p.Set))
-	case form == cmdenv.FormTable && (by == byHost || by == "" && env.OutTTY):
+	case form == cmdenv.FormTable && tableByHost:
 		return env.Print(c, cmdenv.Result{Table: p.writeOverview})
 	}
 	p.notesToStderr = true

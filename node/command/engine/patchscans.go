@@ -10,8 +10,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// scansPatches reports whether a task scans for missing patches.
-func scansPatches(task *fleet.WindowTask) bool {
+// ScansPatches reports whether a task scans for missing patches.
+func ScansPatches(task *fleet.WindowTask) bool {
 	name, _ := fleet.CutSelector(document.NameOf(task.Document))
 	return task.Patch == fleet.PatchScan || (document.Patches(name) && slices.Contains(task.Parameters["Operation"], fleet.PatchScan))
 }
@@ -23,7 +23,7 @@ func ScanCommands(v state.View, e *state.Execution) (commands []*fleet.Command, 
 	r.load()
 
 	for _, task := range r.tasks() {
-		if !scansPatches(&task) {
+		if !ScansPatches(&task) {
 			continue
 		}
 		for _, step := range e.Steps {

@@ -5,12 +5,11 @@ package inventorydb
 // whyScanSuperseded.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/document"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/raftfsm/state"
@@ -62,7 +61,7 @@ func findScanSchedule(store *state.Store, name string) *scanSchedule {
 		return nil
 	}
 	a, err := association.Parse(store.DefinedContent(version.Content))
-	if err != nil || !scansPatches(a) {
+	if err != nil || !engine.ScansPatches(&association.Rollout(a).Tasks[0]) {
 		return nil // fleet status warns of an association that cannot be read
 	}
 
@@ -72,11 +71,6 @@ func findScanSchedule(store *state.Store, name string) *scanSchedule {
 		return nil
 	}
 	return &scanSchedule{name: name, since: since, timetable: timetable}
-}
-
-func scansPatches(a *fleet.Association) bool {
-	name, _ := fleet.CutSelector(document.NameOf(a.Document))
-	return a.Patch == fleet.PatchScan || (document.Patches(name) && slices.Contains(a.Parameters["Operation"], fleet.PatchScan))
 }
 
 // whyMissed returns why a host's scan is out of date if another one was due after it, or "". It does

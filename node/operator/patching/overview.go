@@ -102,12 +102,12 @@ func (o *Overview) Headline() string {
 
 // Trouble returns the most urgent reason why a host is not compliant, as a group of that one host.
 func (h *Host) Trouble() HostGroup {
-	g := h.knownTrouble()
+	g := h.mostUrgentTrouble()
 	g.Hosts = []string{h.Name}
 	return g
 }
 
-func (h *Host) knownTrouble() HostGroup {
+func (h *Host) mostUrgentTrouble() HostGroup {
 	if doubt := h.Doubt(); doubt != "" {
 		return HostGroup{Trouble: StateUnknown, State: "unknown", Why: doubt}
 	}

@@ -24,7 +24,7 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 		return nil, err
 	}
 
-	content, d, err := boundDocument(store, req)
+	content, d, err := commandbuild.BoundDocument(store, req)
 	if err != nil {
 		return nil, err
 	}
@@ -47,20 +47,6 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 	req.MaxConcurrency = fleet.Unlimited
 	req.MaxErrors = fleet.Unlimited
 	return &Command{request: *req}, nil
-}
-
-// boundDocument returns the document of a bound request, as text and parsed.
-func boundDocument(store commandbuild.Store, req *ssm.SendCommandRequest) ([]byte, *document.Document, error) {
-	content, _, isBuiltIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
-	if !isBuiltIn {
-		v, err := store.Find(documentType, req.DocumentName+":"+req.DocumentVersion)
-		if err != nil {
-			return nil, nil, err
-		}
-		content = v.Bytes()
-	}
-	d, err := document.Parse(content)
-	return content, d, err
 }
 
 // wrapInRunDocument makes a bound request run its document through AWS-RunDocument, because only a

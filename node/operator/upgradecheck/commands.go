@@ -17,7 +17,6 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
@@ -70,15 +69,7 @@ func (c *command) bindTask(task *fleet.WindowTask) (*ssm.SendCommandRequest, *do
 		return nil, nil, err
 	}
 
-	content, _, builtIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
-	if !builtIn {
-		stored, err := c.store.Find(folder.Document, req.DocumentName+":"+req.DocumentVersion)
-		if err != nil {
-			return nil, nil, err
-		}
-		content = stored.Bytes()
-	}
-	doc, err := document.Parse(content)
+	_, doc, err := commandbuild.BoundDocument(c.store, req)
 	return req, doc, err
 }
 
@@ -133,7 +124,7 @@ func readStandingWork(ctx context.Context, api *client.Client, report *Report) (
 		return nil, err
 	}
 	for _, book := range runbooks {
-		if book.Delegated || book.Triggers > 0 { // any other has the permissions of whoever starts it
+		if book.Delegated || book.Triggers > 0 { // other runbooks use the permissions of the operator who starts them
 			r.addWork(fleet.RunbookType, book.Name, book.Version, r.addOwnedRunbook)
 		}
 	}

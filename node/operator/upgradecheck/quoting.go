@@ -15,7 +15,7 @@ import (
 // checkQuotedValues finds the commands with a value that will be quoted, or rejected where that is unsafe.
 func checkQuotedValues(work *standingWork, r *Report) {
 	const remedy = "if the value is meant as code, move it into the document, or give its parameter interpolationType: text, " +
-		"which lets whoever sets it run any command; then store the document and the work again"
+		"which allows any command in the value; then store the document and the work again"
 
 	for _, c := range work.commands {
 		req, doc, err := c.bind()

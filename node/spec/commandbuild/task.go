@@ -109,6 +109,20 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	return nil
 }
 
+// BoundDocument returns the document of a bound request, as text and parsed.
+func BoundDocument(store Store, req *ssm.SendCommandRequest) ([]byte, *document.Document, error) {
+	content, _, isBuiltIn := document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	if !isBuiltIn {
+		v, err := store.Find(documentType, req.DocumentName+":"+req.DocumentVersion)
+		if err != nil {
+			return nil, nil, err
+		}
+		content = v.Bytes()
+	}
+	d, err := document.Parse(content)
+	return content, d, err
+}
+
 // StoreFunc adapts a function to the Store interface.
 type StoreFunc func(typ, reference string) (*fleet.DefinitionView, error)
 

@@ -1,6 +1,6 @@
 package policy
 
-// A template reads parameters on the host, with the function param. The roles of whoever runs it must
+// A template reads parameters on the host, with the function param. The operator's roles must
 // cover those names. This file checks that, and finds the command that extends a role to them.
 
 import (
