@@ -182,6 +182,8 @@ func runScripts(t *testing.T, files []string) {
 				env, err = packageEnv()
 			case name == "script-command-grep", name == "script-window-next": // they list the most recent commands, or the next runs of all windows
 				env, err = startScriptFleet(t, 3, false)
+			case asksForSharedLast(text):
+				env, err = startScriptFleet(t, 3, false)
 			}
 			if err != nil {
 				return err
@@ -227,6 +229,23 @@ func runScripts(t *testing.T, files []string) {
 		},
 	})
 }
+
+// asksForSharedLast reports whether a script uses "last" as the operator that all scripts share.
+// In the shared fleet, that could be a command or session of another script.
+func asksForSharedLast(script string) bool {
+	if strings.Contains(script, "exec fleet dev ") || strings.Contains(script, "exec fleet agent ") {
+		return false // it starts a fleet of its own
+	}
+
+	for _, line := range usesOfLast.FindAllString(script, -1) {
+		if !strings.Contains(line, "--credential") {
+			return true
+		}
+	}
+	return false
+}
+
+var usesOfLast = regexp.MustCompile(`fleet (command|session) \w+ last\b.*`)
 
 // startScriptFleet starts a fleet that runs until the test ends, and returns the file of its exports.
 func startScriptFleet(t *testing.T, nodes int, inventory bool) (env string, _ error) {
