@@ -48,8 +48,12 @@ func hostsCell(hosts []string) string {
 
 // findingsBesideOverview returns the findings of a host that the overview does not already show.
 func findingsBesideOverview(h *patching.Host) []string {
-	countsUpdates := func(finding string) bool { return strings.HasPrefix(finding, "note: "+patchspec.UncoveredNote) }
-	findings := slices.DeleteFunc(h.Findings(), countsUpdates)
+	shown := *h
+	if h.Report != nil {
+		shown.Report = new(*h.Report)
+		shown.Report.Notes = withoutUncoveredCounts(h.Report.Notes)
+	}
+	findings := shown.Findings()
 	if h.Verdict() == patching.Compliant {
 		return findings
 	}
@@ -59,4 +63,15 @@ func findingsBesideOverview(h *patching.Host) []string {
 		return findings
 	}
 	return slices.DeleteFunc(findings, func(finding string) bool { return finding == why || strings.HasSuffix(finding, ": "+why) })
+}
+
+// withoutUncoveredCounts removes what the overview's last line sums up. The inventory joins all notes of a
+// host into one, and a note can itself contain the separator, so the others are joined again.
+func withoutUncoveredCounts(notes []string) (others []string) {
+	isCount := func(note string) bool { return strings.HasPrefix(note, patchspec.UncoveredNote) }
+	for _, joined := range notes {
+		parts := slices.DeleteFunc(strings.Split(joined, patchspec.ListSeparator), isCount)
+		others = append(others, strings.Join(parts, patchspec.ListSeparator))
+	}
+	return others
 }

@@ -49,6 +49,7 @@ func troubledFleet() *patchView {
 
 	serviceDown := scanned()
 	serviceDown.Stopped = []string{"shop.service (failed)"}
+	serviceDown.StoppedTime, serviceDown.StoppedBy = testNow.Add(-4*time.Hour), "7c1e52aa-0b1d"
 	needsReboot := scanned(patchspec.Patch{Name: "linux.amd64", State: patchspec.PendingReboot, InstalledTime: daysAgo(2)})
 	needsReboot.Reboot = []string{"kernel 6.1.140"}
 	needsRestart := scanned()
@@ -57,7 +58,8 @@ func troubledFleet() *patchView {
 	noSource.Unknown = "no package source is enabled, or all are empty; configure one and scan again"
 	patchedButDrained := scanned(notApproved, waiting)
 	patchedButDrained.Drained = "--after failed"
-	patchedButDrained.Notes = []string{patchspec.UncoveredNote + "1 pending update"}
+	patchedButDrained.Notes = []string{patchspec.UncoveredNote + "1 pending update; other tools may install the undone versions"}
+	patchedButDrained.Snaps = []string{"core20", "lxd"}
 
 	return viewOf(map[string]*patchspec.Report{
 		"web1": scanned(missing("openssl", "Critical", 3), missing("curl", "", 1), notApproved),
@@ -80,7 +82,7 @@ func TestStatusByHost(t *testing.T) {
 	const want = `1 of 9 hosts is patched
 
 HOSTS     STATE           WHY                                               SINCE
-app1      service down    shop.service (failed)                             -
+app1      service down    shop (failed) after run 7c1e52aa                  4 hours
 web[1-2]  2 missing       1 critical: openssl                               9 days
 web3      1 missing       curl                                              24 hours
 db1       reboot needed   kernel 6.1.140                                    2 days
@@ -88,13 +90,15 @@ app2      restart needed  a, b and 2 more                                   -
 old1      unknown         never scanned                                     -
 old2      unknown         no package source is enabled, or all are empt...  -
 
-not approved by the baseline: 2 updates on 2 hosts, 1 with a security fix
+not covered by the baseline: 2 updates on 2 hosts, 1 with a security fix; 2 snaps on 1 host
 
+app1  does not run any more: shop.service (failed)
 ok1  drained: --after failed
 app2  needs a restart: a runs replaced code
 app2  needs a restart: b runs replaced code
 app2  needs a restart: c runs replaced code
 app2  needs a restart: d runs replaced code
+ok1  note: other tools may install the undone versions
 old2  unknown: no package source is enabled, or all are empty; configure one and scan again
 `
 	if out.String() != want {

@@ -5,8 +5,10 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,22 +86,38 @@ func (h *aptHost) deb(spec string) string {
 
 // publish replaces a suite and adds it to the host's sources. release has more fields.
 func (h *aptHost) publish(suite, release string, packages ...string) {
-	index := ""
-	for _, spec := range packages {
-		index += h.deb(spec)
+	h.publishComponents(suite, release, map[string][]string{"main": packages})
+}
+
+// publishComponents is publish for a suite that has packages by component.
+func (h *aptHost) publishComponents(suite, release string, packages map[string][]string) {
+	h.published++
+	date := time.Now().Add(time.Duration(h.published-100) * time.Minute)
+	write := func(file, content string) {
+		file = "/mirror/dists/" + suite + "/" + file
+		h.write(file, content)
+		os.Chtimes(h.Path(file), date, date) // apt compares whole seconds
 	}
+
+	components := slices.Sorted(maps.Keys(packages))
+	sums := ""
+	for _, component := range components {
+		index := ""
+		for _, spec := range packages[component] {
+			index += h.deb(spec)
+		}
+		file := component + "/binary-amd64/Packages"
+		write(file, index)
+		sums += fmt.Sprintf(" %x %d %s\n", sha256.Sum256([]byte(index)), len(index), file)
+	}
+
 	if !strings.Contains(release, "Origin") {
 		release += "Origin: Test\n"
 	}
-	h.published++
-	date := time.Now().Add(time.Duration(h.published-100) * time.Minute)
-	h.write("/mirror/dists/"+suite+"/main/binary-amd64/Packages", index)
-	h.write("/mirror/dists/"+suite+"/Release", fmt.Sprintf("%sSuite: %s\nDate: %s\nComponents: main\nArchitectures: amd64\nSHA256:\n %x %d main/binary-amd64/Packages\n",
-		release, suite, date.UTC().Format(time.RFC1123), sha256.Sum256([]byte(index)), len(index)))
-	for _, file := range []string{"/Release", "/main/binary-amd64/Packages"} { // apt compares whole seconds
-		os.Chtimes(h.Path("/mirror/dists/"+suite+file), date, date)
-	}
-	h.write("/etc/apt/sources.list.d/"+suite+".list", fmt.Sprintf("deb [trusted=yes arch=amd64] copy:%s %s main\n", h.Path("/mirror"), suite))
+	names := strings.Join(components, " ")
+	write("Release", fmt.Sprintf("%sSuite: %s\nDate: %s\nComponents: %s\nArchitectures: amd64\nSHA256:\n%s",
+		release, suite, date.UTC().Format(time.RFC1123), names, sums))
+	h.write("/etc/apt/sources.list.d/"+suite+".list", fmt.Sprintf("deb [trusted=yes arch=amd64] copy:%s %s %s\n", h.Path("/mirror"), suite, names))
 }
 
 func (h *aptHost) security(packages ...string) { h.publish("main-security", "", packages...) }

@@ -94,9 +94,8 @@ func (p *Part) fetchFixes(ctx context.Context, req *rpc.FixesRequest) (_ *rpc.Fi
 }
 
 var (
-	kernelMetapackage = lazyregexp.New(`^linux-image-[a-z]`)    // linux-image-amd64, but not linux-image-6.1.0-18-amd64
-	rebuildSuffix     = lazyregexp.New(`\+b[0-9]+$`)            // Debian's mark of a rebuild from the same source
-	ubuntuKernel      = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`) // captures 5.15.0 and 91 in 5.15.0-91.101
+	rebuildSuffix = lazyregexp.New(`\+b[0-9]+$`)            // Debian's mark of a rebuild from the same source
+	ubuntuKernel  = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`) // captures 5.15.0 and 91 in 5.15.0-91.101
 )
 
 // addCVEFixes adds Order.Fixes to found.Fixes, once for each installed binary package. For a CVE
@@ -160,8 +159,7 @@ func groupBySource(
 
 		// A kernel package has its version in its name, so a fixed kernel is a different package.
 		// Only upgrading a metapackage, which depends on the newest kernel, installs it.
-		isMetapackage := kernelMetapackage.MatchString(pkg.Name) && !strings.HasPrefix(pkg.Name, "linux-image-unsigned-")
-		if isMetapackage || !osv.IsDebKernel(sourceName) {
+		if osv.IsDebKernelMetapackage(pkg.Name) || !osv.IsDebKernel(sourceName) {
 			upgradable[sourceName] = append(upgradable[sourceName], pkg)
 		}
 	}
@@ -177,7 +175,7 @@ func binaryVersion(found *patchscan.Found, pkg *inventoryspec.Application, fixed
 
 	// Some of Ubuntu's metapackages use only dots: 5.15.0.91.88 installs the kernel 5.15.0-91.101.
 	// A fix in that kernel therefore needs at least 5.15.0.91.
-	if kernelMetapackage.MatchString(pkg.Name) && !strings.Contains(installedBinary, "-") {
+	if osv.IsDebKernelMetapackage(pkg.Name) && !strings.Contains(installedBinary, "-") {
 		if m := ubuntuKernel.FindStringSubmatch(fixedSource); m != nil {
 			return m[1] + "." + m[2]
 		}

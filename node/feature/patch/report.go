@@ -85,6 +85,10 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		Stopped:      strings.Join(r.Stopped, patchspec.ListSeparator),
 		ToMerge:      strings.Join(r.Merge, patchspec.ListSeparator),
 		Notes:        strings.Join(r.Notes, patchspec.ListSeparator),
+		Snaps:        strings.Join(r.Snaps, patchspec.ListSeparator),
+
+		StoppedTime:        r.StoppedTime,
+		StoppedExecutionId: r.StoppedBy,
 	}
 
 	// An older report lacks these counts, which must not appear as zero.

@@ -95,6 +95,7 @@ func (w *worker) scan(ctx context.Context) error {
 	// Decide fills in the report's patches, and returns when the next waiting update is approved.
 	w.due = f.Decide(w.report, w.baseline, w.order.Only, w.saved.Seen, now())
 	w.reportDoubts(f, refreshProblem)
+	w.report.Snaps = installedSnaps(w.tools)
 	w.noteUncovered()
 
 	w.report.Reboot, w.report.Restart = rebootReasons(w.tools.Path("/"), f)
@@ -144,8 +145,8 @@ func (w *worker) reportDoubts(f *patchscan.Found, refreshProblem string) {
 	w.report.Unknown = strings.Join(doubts, "; ")
 }
 
-// noteUncovered counts the pending updates that the baseline does not approve. An installation scans
-// several times, so it replaces the earlier counts.
+// noteUncovered counts the snaps, and the pending updates that the baseline does not approve. An
+// installation scans several times, so it replaces the earlier counts.
 func (w *worker) noteUncovered() {
 	others := slices.DeleteFunc(w.report.Notes, func(note string) bool { return slices.Contains(w.uncovered, note) })
 	w.uncovered = patchscan.UncoveredNotes(w.report)

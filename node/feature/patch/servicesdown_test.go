@@ -92,10 +92,12 @@ func TestCrashLoopOutlastsTheRun(t *testing.T) {
 func TestScanWithServiceDownIsNotCompliant(t *testing.T) {
 	t.Parallel()
 	h := newServiceHost(t, "LoadState=loaded ActiveState=failed SubState=failed")
-	h.install(Order{})
+	installed := h.install(Order{Command: "update"})
 
 	scan := h.scan("")
 
+	same(t, "down since", scan.StoppedTime, installed.Ended)
+	same(t, "down after", scan.StoppedBy, "update")
 	same(t, "compliant", scan.Compliant(), false)
 	same(t, "problem of the scan itself", scan.Problem(), "")
 	same(t, "Problem in the inventory", (&Saved{Last: scan}).summary().Problem, patchspec.ServicesDown+"db.service (failed)")

@@ -146,6 +146,7 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	}
 	down, err := w.servicesLeftDown(cleanupCtx, period)
 	w.report.Stopped = textlist.Union(w.report.Stopped, down)
+	w.dateStoppedServices()
 
 	unitFiles, unitFilesErr := unitFileStates(cleanupCtx, w.tools, w.report.Stopped)
 	if err := cmp.Or(err, unitFilesErr); err != nil {
@@ -164,6 +165,21 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 		if len(w.report.Stopped) == 0 {
 			w.saved.WatchSeconds = 0
 		}
+	}
+}
+
+// dateStoppedServices records since when the report's services have been down.
+func (w *worker) dateStoppedServices() {
+	r := w.report
+	if len(r.Stopped) == 0 {
+		return
+	}
+
+	wasDown := func(name string) bool { return slices.Contains(serviceNames(w.saved.reportedServices()), name) }
+	if slices.ContainsFunc(serviceNames(r.Stopped), wasDown) {
+		r.StoppedTime, r.StoppedBy = w.saved.Last.StoppedTime, w.saved.Last.StoppedBy
+	} else {
+		r.StoppedTime, r.StoppedBy = r.Ended, r.Command
 	}
 }
 

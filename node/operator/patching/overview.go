@@ -47,12 +47,15 @@ type HostGroup struct {
 	Since   time.Time // the earliest among the hosts, or zero if none is known
 }
 
-// NotCovered counts the updates that hosts are offered and their baselines do not approve. They do
-// not affect a verdict, so they are shown beside it.
+// NotCovered counts the updates that hosts are offered and their baselines do not approve, and the
+// hosts' snaps. They do not affect a verdict, so they are shown beside it.
 type NotCovered struct {
 	Updates  int // distinct packages
 	Security int // those of them with a security fix
 	Hosts    int
+
+	Snaps     int // distinct names
+	SnapHosts int
 }
 
 // Overview groups the hosts by their trouble. The set must have its lists of patches: see Set.Brief.
@@ -115,7 +118,7 @@ func (h *Host) mostUrgentTrouble() HostGroup {
 	r := h.Report
 	switch {
 	case len(r.Stopped) > 0:
-		return HostGroup{Trouble: ServiceDown, State: "service down", Why: nameSome(r.Stopped)}
+		return servicesDown(r)
 	case r.Counts[patchspec.Failed] > 0:
 		return patchesInState(r, patchspec.Failed, RunFailed, "failed")
 	case r.Error != "":
@@ -128,6 +131,15 @@ func (h *Host) mostUrgentTrouble() HostGroup {
 		return pendingReboot(r)
 	}
 	return HostGroup{Trouble: RestartNeeded, State: "restart needed", Why: nameSome(r.Restart)}
+}
+
+func servicesDown(r *patchspec.Report) HostGroup {
+	names := strings.ReplaceAll(nameSome(r.Stopped), ".service ", " ")
+	g := HostGroup{Trouble: ServiceDown, State: "service down", Why: names, Since: r.StoppedTime}
+	if r.StoppedBy != "" {
+		g.Why += fmt.Sprintf(" after run %.8s", r.StoppedBy)
+	}
+	return g
 }
 
 // patchesInState describes the patches of a report that have one state.
@@ -202,6 +214,7 @@ func (g *HostGroup) Age(at time.Time) string {
 
 func (set *Set) notCovered() (n NotCovered) {
 	isSecurity := map[string]bool{} // by package
+	snaps := map[string]bool{}
 	for _, h := range set.Hosts {
 		if h.Report == nil {
 			continue
@@ -217,8 +230,16 @@ func (set *Set) notCovered() (n NotCovered) {
 		if hasUpdate {
 			n.Hosts++
 		}
+
+		for _, name := range h.Report.Snaps {
+			snaps[name] = true
+		}
+		if len(h.Report.Snaps) > 0 {
+			n.SnapHosts++
+		}
 	}
 
+	n.Snaps = len(snaps)
 	n.Updates = len(isSecurity)
 	for _, security := range isSecurity {
 		if security {
@@ -228,14 +249,22 @@ func (set *Set) notCovered() (n NotCovered) {
 	return n
 }
 
-// String returns a line for people, or "" if the baselines cover all updates.
+// String returns a line for people, or "" if the baselines cover everything.
 func (n NotCovered) String() string {
-	if n.Updates == 0 {
+	var parts []string
+	if n.Updates > 0 {
+		updates := operator.Count(n.Updates, "update") + " on " + operator.Count(n.Hosts, "host")
+		if n.Security > 0 {
+			updates += fmt.Sprintf(", %d with a security fix", n.Security)
+		}
+		parts = append(parts, updates)
+	}
+	if n.Snaps > 0 {
+		parts = append(parts, operator.Count(n.Snaps, "snap")+" on "+operator.Count(n.SnapHosts, "host"))
+	}
+
+	if len(parts) == 0 {
 		return ""
 	}
-	text := fmt.Sprintf("not approved by the baseline: %s on %s", operator.Count(n.Updates, "update"), operator.Count(n.Hosts, "host"))
-	if n.Security > 0 {
-		text += fmt.Sprintf(", %d with a security fix", n.Security)
-	}
-	return text
+	return "not covered by the baseline: " + strings.Join(parts, "; ")
 }

@@ -68,6 +68,23 @@ func IsImage(name string) bool {
 	return isDebImage || rpmImage.MatchString(name)
 }
 
+// DebImageRelease returns the uname -r of the kernel in a deb, or "" if the package is not an image.
+func DebImageRelease(name string) string {
+	m := debImage.FindStringSubmatch(name)
+	if m == nil || !IsImage(name) {
+		return ""
+	}
+	return m[1]
+}
+
+// IsUnsignedImage reports whether a deb is the variant of an image without a signature for Secure Boot.
+func IsUnsignedImage(name string) bool { return strings.Contains(name, "-unsigned") }
+
+// IsDebKernelMetapackage reports whether a deb depends on the newest image, as linux-image-amd64 does.
+func IsDebKernelMetapackage(name string) bool {
+	return strings.HasPrefix(name, "linux-image-") && !debImage.MatchString(name)
+}
+
 // RunningKernel finds the package of the kernel with the given uname -r and uname -v among a host's
 // images. newest is the newest installed version of that package, or else running. If the kernel
 // cannot be assessed, problem is the reason.

@@ -46,6 +46,9 @@ type PatchSummary struct {
 	Snapshot                         string    `help:"the package snapshot that replaced the repositories" trailing:"true"`
 	SnapshotTime                     time.Time `help:"when the snapshot's indexes were downloaded" trailing:"true"`
 	SnapshotRequested                string    `help:"the snapshot or label that the scan named; empty for the host's default" trailing:"true"`
+	StoppedTime                      time.Time `help:"since when the services in Stopped have been down" trailing:"true"`
+	StoppedExecutionId               string    `help:"ID of the command that found them down" trailing:"true"`
+	Snaps                            string    `help:"installed snaps, which patching does not cover" trailing:"true"`
 }
 
 // Patch is a row of the inventory type AWS:PatchCompliance.

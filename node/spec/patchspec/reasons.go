@@ -11,6 +11,7 @@ const (
 	HeldReason          = "held on this host"
 	PinnedReason        = "pinned on this host"
 	UnavailableReason   = "no source offers the fixed version"
+	NoMetapackageReason = "no metapackage updates this kernel; install one such as linux-image-amd64 or linux-image-generic"
 	SourcesUnreadReason = "the sources could not be read"
 	RejectedReason      = "rejected"
 	UnapprovedReason    = "not approved"

@@ -112,6 +112,10 @@ type Report struct {
 	Released     []string `json:"Released,omitempty"` // versions whose hold has ended
 
 	Snapshot *SnapshotUsed `json:"Snapshot,omitempty"`
+
+	StoppedTime time.Time `json:"StoppedTime,omitzero"` // when the first service of Stopped was found down
+	StoppedBy   string    `json:"StoppedBy,omitempty"`  // the command that found it so
+	Snaps       []string  `json:"Snaps,omitempty"`      // installed, but not assessed
 }
 
 // ScanFormat is the Report.Format of this release.

@@ -78,6 +78,9 @@ func (row Row) Report() *Report {
 		Restart:      row.list("NeedsRestart", ListSeparator),
 		Merge:        row.list("ToMerge", ListSeparator),
 		Stopped:      row.list("Stopped", ListSeparator),
+		StoppedTime:  row.time("StoppedTime"),
+		StoppedBy:    row["StoppedExecutionId"],
+		Snaps:        row.list("Snaps", ListSeparator),
 		Notes:        row.list("Notes", "\n"), // not split at ListSeparator, which a note may contain
 		Drained:      row["Drained"],
 		Error:        row["Problem"],

@@ -79,7 +79,7 @@ func (f *Found) recallPackage(p *patchspec.Package, known []KnownFix, snapshot b
 
 	for _, fix := range f.Fixes[id] {
 		isSecurityWithoutAdvisory := len(fix.IDs) == 0 && fix.Classification == patchspec.SecurityClass
-		if isSecurityWithoutAdvisory && f.Compare(fix.Version, p.Version) >= 0 {
+		if isSecurityWithoutAdvisory && fix.Name == p.Name && f.Compare(fix.Version, p.Version) >= 0 {
 			toStore = append(toStore, KnownFix{Version: fix.Version, Origin: fix.Origin})
 		}
 	}

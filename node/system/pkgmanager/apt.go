@@ -120,6 +120,13 @@ func (a *apt) Inspect(ctx context.Context) (*patchscan.Found, error) {
 		}
 	}
 
+	if err := a.addOrphanedKernel(ctx, f, lists); err != nil {
+		return nil, err
+	}
+	if err := a.checkSecurityComponents(ctx, f, all); err != nil {
+		return nil, err
+	}
+
 	if len(f.Deferred) > 0 {
 		deferred := textlist.Abbreviate(slices.Compact(f.Deferred))
 		f.Notes = append(f.Notes, "phased updates that have not reached this host yet: "+deferred)

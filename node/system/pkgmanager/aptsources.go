@@ -22,6 +22,7 @@ type aptList struct {
 	prefix      string          // path of its Release file, without "Release" or "InRelease"
 	entry       string          // "file:number" that configures it
 	suite       string          // as in the source entry
+	part        archivePart     // its component and architecture
 	packages    map[string]bool // installed packages of which this list has any version
 }
 
@@ -178,6 +179,7 @@ func parseLists(out, codename string) (all []*aptList) {
 			description: strings.Join(words, " "),
 			entry:       v["Sourcesentry"],
 			suite:       v["Release"],
+			part:        aptTarget(v).part(),
 			packages:    map[string]bool{},
 		}
 		if v["Component"] == "" { // a flat repository's first name would be just "./"
