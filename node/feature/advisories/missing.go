@@ -28,9 +28,11 @@ func (l *Library) answerMissingFixes(ctx context.Context, _ identity.Peer, req *
 	// Old data is still true, and FleetWarnings reports its age.
 	data, problem := l.Data(ctx, store, release)
 	if data == nil {
-		return &rpc.FixesResponse{Problem: problem}, nil
+		return &rpc.FixesResponse{Problem: problem, Imported: true}, nil
 	}
-	return missingFixes(data, req.Installed), nil
+	resp := missingFixes(data, req.Installed)
+	resp.Imported = true
+	return resp, nil
 }
 
 // missingFixes returns the versions that fix a CVE of some source packages, each with one of its CVEs.

@@ -7,9 +7,11 @@ package patch
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
@@ -21,8 +23,14 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// askMissingFixes returns the value of Order.Advised. It is nil if the host does not use apt, or the
-// voters run an older release.
+// adviceFor returns the value of Order.Advised. After a reboot, the voters may not be reachable yet, so a
+// step continues with the answer that it got before.
+func (p *Part) adviceFor(ctx context.Context, t *runcmd.Task) (*rpc.FixesResponse, error) {
+	file := fmt.Sprintf("advised-%d.json", t.Number)
+	return keptAnswer(t, file, func() *rpc.FixesResponse { return p.askMissingFixes(ctx) })
+}
+
+// askMissingFixes returns nil if the host does not use apt, or the voters run an older release.
 func (p *Part) askMissingFixes(ctx context.Context) *rpc.FixesResponse {
 	tools := &pkgtool.Tools{Root: p.root}
 	osRelease := pkgtool.ReadRelease(tools.Path("/etc/os-release"))
@@ -35,7 +43,12 @@ func (p *Part) askMissingFixes(ctx context.Context) *rpc.FixesResponse {
 		return &rpc.FixesResponse{Problem: err.Error()}
 	}
 
-	// Every scan asks, and works without the answer, so it retries only once.
+	// Every scan asks, so it waits for a leader election only if it expects advisories.
+	attempts := 2
+	if saved, err := Load(p.dir()); err == nil && saved.AdvisoriesImported {
+		attempts = voterAttempts
+	}
+
 	req := &rpc.MissingFixesRequest{Release: string(release), Installed: installed}
 	for attempt := 1; ; attempt++ {
 		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodMissingFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
@@ -45,7 +58,7 @@ func (p *Part) askMissingFixes(ctx context.Context) *rpc.FixesResponse {
 		if fleet.UnknownMethod.In(err) {
 			return nil
 		}
-		if attempt > 1 || !sleep.For(ctx, voterRetry) {
+		if attempt == attempts || !sleep.For(ctx, voterRetry) {
 			return &rpc.FixesResponse{Problem: "cannot ask the voters: " + err.Error()}
 		}
 	}
@@ -78,8 +91,8 @@ func (w *worker) addAdvisedFixes(found *patchscan.Found) error {
 	if advised == nil {
 		return nil
 	}
-	if advised.Problem != "" {
-		w.note("fixes that only imported advisories identify may be missing from this scan: %s", advised.Problem)
+	if advised.Problem == "" || advised.Imported {
+		w.saved.AdvisoriesImported = advised.Imported
 	}
 	if len(advised.Fixes) == 0 {
 		return nil
@@ -98,4 +111,24 @@ func (w *worker) addAdvisedFixes(found *patchscan.Found) error {
 		}
 	}
 	return nil
+}
+
+// doubtAboutAdvice returns why a scan that has decided on its patches may have overlooked a fix, or "". A
+// fleet that imports no advisories loses nothing if its voters do not answer.
+func (w *worker) doubtAboutAdvice() string {
+	advised := w.order.Advised
+	if advised == nil || advised.Problem == "" || !w.saved.AdvisoriesImported {
+		return ""
+	}
+
+	text := "fixes that only imported advisories identify may be missing from this scan: " + advised.Problem
+	mayBeFix := func(p patchspec.Patch) bool { return p.Reason == patchspec.UnapprovedReason && !p.Security() }
+	if !slices.ContainsFunc(w.report.Patches, mayBeFix) {
+		return ""
+	}
+	if w.report.Counts[patchspec.Missing] > 0 { // the host is non-compliant in any case
+		w.note("%s", text)
+		return ""
+	}
+	return text
 }

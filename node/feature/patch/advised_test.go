@@ -24,7 +24,7 @@ func TestImportedAdvisoryMakesSecurityUpdate(t *testing.T) {
 	}
 	same(t, "plan without advisories", planned(scan(nil)), "")
 
-	r := scan(&rpc.FixesResponse{Fixes: []rpc.Fix{{Source: "ssl", Fixed: "2"}, {Source: "web", Fixed: "2"}, {Source: "late", Fixed: "3"}}})
+	r := scan(&rpc.FixesResponse{Imported: true, Fixes: []rpc.Fix{{Source: "ssl", Fixed: "2"}, {Source: "web", Fixed: "2"}, {Source: "late", Fixed: "3"}}})
 
 	same(t, "plan", planned(r), "upgrade libssl.all 1 -> 3")
 	same(t, "missing", r.Counts[patchspec.Missing], 1)
@@ -33,6 +33,28 @@ func TestImportedAdvisoryMakesSecurityUpdate(t *testing.T) {
 	r = scan(&rpc.FixesResponse{Problem: "no quorum"})
 	same(t, "plan without an answer", planned(r), "upgrade libssl.all 1 -> 3")
 	contains(t, strings.Join(r.Notes, "\n"), "imported advisories", "no quorum")
+}
+
+// The voters cannot answer a scan, and a pending update may be a fix that only they know. That matters
+// only in a fleet that imports advisories.
+func TestScanWithoutImportedAdvisoriesIsUnknown(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "libc6 1", "tool 1")
+	h.security("libc6 1")
+	scan := func(advised rpc.FixesResponse) *patchspec.Report {
+		r, _ := h.run(Order{Operation: patchspec.Scan, Advised: &advised}, "")
+		return r
+	}
+	noAnswer := rpc.FixesResponse{Problem: "no quorum"}
+
+	scan(rpc.FixesResponse{Imported: true})
+	same(t, "compliant without a pending update", scan(noAnswer).Compliant(), true)
+
+	h.publish("main", "", "libc6 1", "tool 2")
+	wantUnknown(t, scan(noAnswer), "imported advisories", "no quorum")
+
+	scan(rpc.FixesResponse{Imported: false})
+	same(t, "compliant in a fleet without advisories", scan(noAnswer).Compliant(), true)
 }
 
 // Two packages of one source have different versions. The older one decides which fixes are missing.

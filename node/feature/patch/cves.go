@@ -50,8 +50,13 @@ func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (*rp
 		return nil, nil
 	}
 
-	// The answer is saved, so that the step continues with the same fixes after a reboot.
-	file := fmt.Sprintf("fixes-%d.json", t.Number)
+	req := &rpc.FixesRequest{Release: string(release), Patterns: advisories}
+	return keptAnswer(t, fmt.Sprintf("fixes-%d.json", t.Number), func() *rpc.FixesResponse { return p.fetchFixes(ctx, req) })
+}
+
+// keptAnswer returns the result of ask, and keeps it in a file of the task, so that the step continues
+// with the same fixes after a reboot.
+func keptAnswer(t *runcmd.Task, file string, ask func() *rpc.FixesResponse) (*rpc.FixesResponse, error) {
 	if saved, err := t.Dir.ReadFile(file); err == nil {
 		var fixes *rpc.FixesResponse
 		if err := json.Unmarshal(saved, &fixes); err == nil {
@@ -59,11 +64,10 @@ func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (*rp
 		}
 	}
 
-	fixes, known := p.fetchFixes(ctx, &rpc.FixesRequest{Release: string(release), Patterns: advisories})
-	if !known {
+	fixes := ask()
+	if fixes == nil {
 		return nil, nil
 	}
-
 	encoded, err := json.Marshal(fixes)
 	if err != nil {
 		return nil, err
@@ -72,23 +76,23 @@ func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (*rp
 }
 
 // fetchFixes asks the voters, with retries. If they give no agreed answer, the response's Problem
-// explains why. known is false if they run an older release, which does not know the request.
-func (p *Part) fetchFixes(ctx context.Context, req *rpc.FixesRequest) (_ *rpc.FixesResponse, known bool) {
+// explains why. It returns nil if they run an older release, which does not know the request.
+func (p *Part) fetchFixes(ctx context.Context, req *rpc.FixesRequest) *rpc.FixesResponse {
 	for attempt := 1; ; attempt++ {
 		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 		if err == nil {
-			return resp, true
+			return resp
 		}
 		if fleet.UnknownMethod.In(err) {
-			return nil, false
+			return nil
 		}
 
 		failure := &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}
 		if attempt == voterAttempts {
-			return failure, true
+			return failure
 		}
 		if !sleep.For(ctx, voterRetry) {
-			return failure, true
+			return failure
 		}
 	}
 }

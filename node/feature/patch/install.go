@@ -337,7 +337,7 @@ func (w *worker) drainAndInstall(ctx context.Context, open *Run) error {
 
 	// Another tool may be waiting for the package manager's lock, so block the versions first.
 	if len(w.order.Undo) > 0 {
-		w.block(w.heldVersions())
+		w.block(ctx, w.heldVersions())
 	}
 
 	w.installAll(ctx, patches)

@@ -68,7 +68,10 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return failedOutcome(err)
 	}
-	o.Advised = p.askMissingFixes(ctx)
+	o.Advised, err = p.adviceFor(ctx, t)
+	if err != nil {
+		return failedOutcome(err)
+	}
 	o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command)
 	if err != nil {
 		return failedOutcome(err)

@@ -80,6 +80,7 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		Stale:   r.Stale,
 		Drained: r.Drained,
 
+		ReleaseSuite: r.ReleaseSuite,
 		NeedsReboot:  strings.Join(r.Reboot, patchspec.ListSeparator),
 		NeedsRestart: strings.Join(r.Restart, patchspec.ListSeparator),
 		Stopped:      strings.Join(r.Stopped, patchspec.ListSeparator),

@@ -72,6 +72,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.compareWithReference(f)
 	f.Product = w.product
 	w.report.Product = w.product
+	w.report.ReleaseSuite = f.ReleaseSuite()
 	w.found = f
 	w.recordOutsideChanges(f.Packages)
 
@@ -126,6 +127,9 @@ func (w *worker) reportDoubts(f *patchscan.Found, refreshProblem string) {
 		doubts = []string{refreshProblem} // the scan's own doubts would only be symptoms of this
 	} else {
 		doubts = f.Doubts(w.baseline, w.note)
+	}
+	if why := w.doubtAboutAdvice(); why != "" {
+		doubts = append(doubts, why)
 	}
 
 	// A patch that seems unavailable may be in a source that could not be read.

@@ -34,6 +34,9 @@ type Saved struct {
 	Packages string                          `json:"Packages,omitempty"` // digest of the installed packages that Last describes, or the Windows build
 	Due      time.Time                       `json:"Due,omitzero"`       // when the next waiting update of Last is approved
 
+	// AdvisoriesImported is the voters' last answer to whether they have advisories for this host's release.
+	AdvisoriesImported bool `json:"AdvisoriesImported,omitempty"`
+
 	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
 
 	Trouble string            `json:"Trouble,omitempty"` // see updateTroubleState

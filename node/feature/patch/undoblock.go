@@ -7,6 +7,7 @@ import (
 	"context"
 	"slices"
 
+	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
@@ -36,7 +37,7 @@ func (w *worker) heldVersions() (held []patchspec.Target) {
 
 // syncBlocks blocks the held versions at the end of an order. It spares the installed ones, because
 // apt would treat their packages as unavailable.
-func (w *worker) syncBlocks() {
+func (w *worker) syncBlocks(ctx context.Context) {
 	if w.order.Preview || w.windowsUpdate != nil {
 		return
 	}
@@ -46,15 +47,38 @@ func (w *worker) syncBlocks() {
 
 	held := w.heldVersions()
 	if w.found != nil {
+		w.noteReinstalled(held)
 		held = withoutInstalled(held, w.found.Packages)
 	}
-	w.block(held)
+	w.block(context.WithoutCancel(ctx), held)
+}
+
+// noteReinstalled notes the held versions that another tool or a person has installed.
+func (w *worker) noteReinstalled(held []patchspec.Target) {
+	var lines []string
+	for _, t := range held {
+		if patchspec.HasInstalled(w.found.Packages, t) && w.saved.installedOutside(t) {
+			lines = append(lines, t.Line())
+		}
+	}
+	if len(lines) > 0 {
+		w.note("undone versions are installed again: %s", textlist.Abbreviate(lines))
+	}
+}
+
+// installedOutside reports whether something other than a patch run has installed a version.
+func (s *Saved) installedOutside(t patchspec.Target) bool {
+	return slices.ContainsFunc(s.Outside, func(c patchspec.Change) bool { return c.Name == t.ID() && c.To == t.Version })
 }
 
 // block replaces the blocked versions. A failure must not stop an undo, so it is only noted. Every
 // scan tries again.
-func (w *worker) block(versions []patchspec.Target) {
-	err := pkgmanager.BlockVersions(w.tools, versions)
+func (w *worker) block(ctx context.Context, versions []patchspec.Target) {
+	err := pkgmanager.BlockVersions(w.tools, w.order.Dir, versions)
+	if err == nil {
+		err = pkgmanager.CheckBlocks(ctx, w.manager, versions)
+	}
+
 	switch {
 	case err != nil && len(versions) == 0:
 		w.note("other tools still cannot install the released versions: %v", err)
@@ -90,7 +114,7 @@ func blockEarlierHolds(ctx context.Context, t *pkgtool.Tools, dir string) error 
 	if err != nil {
 		return err
 	}
-	return pkgmanager.BlockVersions(t, withoutInstalled(w.heldVersions(), packages))
+	return pkgmanager.BlockVersions(t, dir, withoutInstalled(w.heldVersions(), packages))
 }
 
 func withoutInstalled(versions []patchspec.Target, packages []patchspec.Package) []patchspec.Target {

@@ -128,3 +128,38 @@ func TestAgentBlocksEarlierHolds(t *testing.T) {
 
 	same(t, "after apt's upgrade", h.upgradeWithoutFleet(aptUpgrade, debList), "app.all 1, tool.all 2")
 }
+
+// apt prefers a pin in its main file to fleet's, so it would install the undone version.
+func TestOutrankedHoldIsReported(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "app 1", "tool 1")
+	h.security("app 2", "tool 2")
+	h.write("/etc/apt/preferences", "Package: app\nPin: release a=main-security\nPin-Priority: 900\n")
+
+	r, _ := h.run(Order{Operation: patchspec.Scan, Hold: []string{"app.all 2", "tool.all 2"}}, "")
+
+	same(t, "notes", fmt.Sprint(r.Notes),
+		"[other tools may install the undone versions: an earlier pin in /etc/apt/preferences or preferences.d overrides the hold on app]")
+	same(t, "after apt's upgrade", h.upgradeWithoutFleet(aptUpgrade, debList), "app.all 2, tool.all 1")
+
+	// The host has every patch now, but its operator believes that the bad version is gone.
+	same(t, "notes after the upgrade", fmt.Sprint(h.scan("").Notes), "[undone versions are installed again: app.all 2]")
+}
+
+// A second agent on the machine, such as that of "fleet dev", has no holds. Its scan leaves those of the
+// first in place, for as long as that agent's state exists.
+func TestScanKeepsHoldsOfAnotherAgent(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "app 1")
+	h.security("app 2")
+	h.run(Order{Operation: patchspec.Scan, Hold: []string{"app.all 2"}}, "")
+	h.write("/second/lock", "")
+	scanAsSecond := func() { work(t.Context(), h.Tools, h.agent, Order{Operation: patchspec.Scan, Dir: h.Path("/second")}) }
+
+	scanAsSecond()
+	same(t, "files beside the first agent", h.sh("ls etc/apt/preferences.d"), "00-fleet-undo.pref")
+
+	h.sh("rm -r state")
+	scanAsSecond()
+	same(t, "files without the first agent", h.sh("ls etc/apt/preferences.d"), "")
+}

@@ -153,7 +153,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, errors.New("undo is not supported on Windows")
 	}
 	w.releaseHolds()
-	defer w.syncBlocks()
+	defer w.syncBlocks(ctx)
 
 	w.resumeOrFinishOpenRun(ctx)
 

@@ -86,7 +86,7 @@ func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
 			index.byScope[baselineScope{system: b.OperatingSystem}] = reference
 		}
 		index.onRequest[reference] = !b.Default && len(b.PatchGroups) == 0
-		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b)}
+		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b), namesRelease: b.NamesRelease()}
 	}
 	return index
 }
@@ -129,8 +129,14 @@ func (index *baselineIndex) annotate(h *Host, requested string, fromInventory bo
 		return
 	}
 
-	// A host ignores a requested baseline that is for another operating system.
+	// To an agent before 0.6.0, a rule for the release's suite matches nothing.
 	scannedWith, _ := fleet.CutSelector(r.Baseline)
+	namesRelease := definition.UnattendedUpgradesBaseline(scannedWith) || index.current[scannedWith].namesRelease
+	if namesRelease && r.ReleaseSuite == "" && r.Pending > 0 {
+		r.Unknown = cmp.Or(r.Unknown, "the baseline uses "+definition.ReleaseRepository+", which needs 0.6.0 on the host; upgrade it and scan again")
+	}
+
+	// A host ignores a requested baseline that is for another operating system.
 	if requested != "" && !strings.EqualFold(requested, scannedWith) {
 		warn("the baseline %s is not for %s; %s was used", requested, r.System(), r.Baseline)
 		return

@@ -34,16 +34,17 @@ type HostDigest struct {
 // GROUP BY lists every column but the first.
 const digestQuery = `SELECT
 		group_concat(node_id) AS node_id,
-		Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes,
+		Product, BaselineId, Problem, ScanFormat, Unknown, Stale, Notes, ReleaseSuite,
 		substr(NeedsReboot, 1, 1) AS NeedsReboot,
 		substr(NeedsRestart, 1, 1) AS NeedsRestart,
 		substr(Stopped, 1, 1) AS Stopped,
+		PendingCount > 0 AS PendingCount,
 		MissingCount > 0 AS MissingCount,
 		FailedCount > 0 AS FailedCount,
 		InstalledRejectedCount > 0 AS InstalledRejectedCount,
 		InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
 	FROM patch_summary
-	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15
+	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17
 	ORDER BY 1`
 
 // criticalQuery selects the hosts that lack a critical patch. It must agree with patchspec.Patch.Critical.

@@ -17,6 +17,8 @@ import (
 type currentBaseline struct {
 	reference string // NAME:VERSION
 	approvals string
+
+	namesRelease bool // see definition.ReleaseRepository
 }
 
 // An earlierBaseline is a version with the same approvals as the current one.

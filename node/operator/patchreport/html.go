@@ -82,6 +82,7 @@ func (r *Report) writeTrend(b *strings.Builder) {
 		`<span class="not-patched" style="flex: %d"></span><span class="unknown" style="flex: %d"></span></div></td>`
 
 	writeElements(b, "h2", "Trend")
+	writeElements(b, "p", "A past day counts each host by its last scan until then, however old that was.")
 	startTable(b, "trend", "Day", "Patched", "Not patched", "Unknown", "")
 	for _, p := range r.trend {
 		b.WriteString("<tr>\n")

@@ -22,6 +22,9 @@ type SourceVersion struct {
 type FixesResponse struct {
 	Problem string `msgpack:"p,omitempty"` // why the answer is absent, or may be out of date
 	Fixes   []Fix  `msgpack:"f,omitempty"`
+
+	// Imported is set in answer to a MissingFixesRequest, if the fleet has advisories for the release.
+	Imported bool `msgpack:"m,omitempty"`
 }
 
 // Fix is the version of a source package that fixes a CVE or an advisory.

@@ -1,6 +1,8 @@
 package definition
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -48,6 +50,18 @@ const PatchGroup = "PatchGroup"
 // ReleaseRepository is a value of the filter REPOSITORY. It selects the suite of the host's release of
 // Debian or Ubuntu, which receives Debian's point releases. A pattern with wildcards does not stand for it.
 const ReleaseRepository = "fleet:release"
+
+// NamesRelease reports whether a filter has the value ReleaseRepository.
+func (f Filter) NamesRelease() bool {
+	isKeyword := func(value string) bool { return strings.EqualFold(value, ReleaseRepository) }
+	return f.Key == "REPOSITORY" && slices.ContainsFunc(f.Values, isKeyword)
+}
+
+// NamesRelease reports whether any filter of a baseline has the value ReleaseRepository.
+func (b *Baseline) NamesRelease() bool {
+	inRule := func(r Rule) bool { return slices.ContainsFunc(r.Filters, Filter.NamesRelease) }
+	return slices.ContainsFunc(b.Global, Filter.NamesRelease) || slices.ContainsFunc(b.Rules, inRule)
+}
 
 // Windows is the OperatingSystem of Windows hosts.
 const Windows = "WINDOWS"

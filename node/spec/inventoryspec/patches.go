@@ -49,6 +49,7 @@ type PatchSummary struct {
 	StoppedTime                      time.Time `help:"since when the services in Stopped have been down" trailing:"true"`
 	StoppedExecutionId               string    `help:"ID of the command that found them down" trailing:"true"`
 	Snaps                            string    `help:"installed snaps, which patching does not cover" trailing:"true"`
+	ReleaseSuite                     string    `help:"the suite that fleet:release selects, or none; empty for older agents" trailing:"true"`
 }
 
 // Patch is a row of the inventory type AWS:PatchCompliance.

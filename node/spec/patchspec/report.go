@@ -116,6 +116,10 @@ type Report struct {
 	StoppedTime time.Time `json:"StoppedTime,omitzero"` // when the first service of Stopped was found down
 	StoppedBy   string    `json:"StoppedBy,omitempty"`  // the command that found it so
 	Snaps       []string  `json:"Snaps,omitempty"`      // installed, but not assessed
+
+	// ReleaseSuite is what definition.ReleaseRepository selects, or "none". It is empty if the agent is
+	// too old to know that value.
+	ReleaseSuite string `json:"ReleaseSuite,omitempty"`
 }
 
 // ScanFormat is the Report.Format of this release.

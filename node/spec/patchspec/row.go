@@ -81,6 +81,7 @@ func (row Row) Report() *Report {
 		StoppedTime:  row.time("StoppedTime"),
 		StoppedBy:    row["StoppedExecutionId"],
 		Snaps:        row.list("Snaps", ListSeparator),
+		ReleaseSuite: row["ReleaseSuite"],
 		Notes:        row.list("Notes", "\n"), // not split at ListSeparator, which a note may contain
 		Drained:      row["Drained"],
 		Error:        row["Problem"],

@@ -70,7 +70,7 @@ type hostRules struct {
 // for the release's own suite does not, because that suite gets them months late, or never.
 func (rules hostRules) approveWholeRepository() bool {
 	return slices.ContainsFunc(rules.plain, func(filters []definition.Filter) bool {
-		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0 && !slices.ContainsFunc(filters, namesRelease)
+		return len(withKeys(filters, "NAME", "SECTION", "VERSION")) == 0 && !slices.ContainsFunc(filters, definition.Filter.NamesRelease)
 	})
 }
 

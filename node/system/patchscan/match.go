@@ -56,7 +56,7 @@ func (f *Found) filterValues(pkg *patchspec.Package, update *Update, fix *Fix, k
 // may be nil if no filter reads it; callers ensure that with withKeys.
 func (f *Found) matches(filters []definition.Filter, pkg *patchspec.Package, update *Update, fix *Fix) bool {
 	for _, filter := range filters {
-		if namesRelease(filter) && slices.ContainsFunc(update.Sources, isRelease) {
+		if filter.NamesRelease() && slices.ContainsFunc(update.Sources, isRelease) {
 			continue
 		}
 		values := f.filterValues(pkg, update, fix, filter.Key)
@@ -67,10 +67,14 @@ func (f *Found) matches(filters []definition.Filter, pkg *patchspec.Package, upd
 	return true
 }
 
-// namesRelease reports whether a filter selects the suite of the host's release.
-func namesRelease(filter definition.Filter) bool {
-	isKeyword := func(value string) bool { return strings.EqualFold(value, definition.ReleaseRepository) }
-	return filter.Key == "REPOSITORY" && slices.ContainsFunc(filter.Values, isKeyword)
+// ReleaseSuite returns the value of patchspec.Report.ReleaseSuite.
+func (f *Found) ReleaseSuite() string {
+	i := slices.IndexFunc(f.Sources, isRelease)
+	if i < 0 {
+		return "none"
+	}
+	suite, _, _ := strings.Cut(f.Sources[i].Names[0], "/") // as in bookworm/main
+	return suite
 }
 
 func isRelease(s *Source) bool { return s.Release }

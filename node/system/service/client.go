@@ -31,9 +31,9 @@ func (c Client) ShowAll(ctx context.Context, properties string, names []string) 
 	return ParseUnits(out), err
 }
 
-// RunningServices returns the names of the running services.
-func (c Client) RunningServices(ctx context.Context) (names []string, _ error) {
-	out, err := c(ctx, "systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend", "--no-pager")
+// listUnits returns the names of the units of a type that are in a state, such as "running".
+func (c Client) listUnits(ctx context.Context, unitType, state string) (names []string, _ error) {
+	out, err := c(ctx, "systemctl", "list-units", "--type="+unitType, "--state="+state, "--plain", "--no-legend", "--no-pager")
 	for line := range strings.Lines(out) {
 		if w := strings.Fields(line); len(w) > 0 {
 			names = append(names, w[0])

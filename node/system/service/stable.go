@@ -48,14 +48,18 @@ type Expectation struct {
 	CountUptime bool
 }
 
-// Expect returns what a coming change must preserve: the services that run now. It leaves out those
-// that are already in a restart loop, and returns them as looping.
+// Expect returns what a coming change must preserve: the services that run now, or wait behind a
+// socket. It leaves out those that are already in a restart loop, and returns them as looping.
 func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation, looping []string, _ error) {
-	names, err := c.RunningServices(ctx)
+	running, err := c.listUnits(ctx, "service", "running")
 	if err != nil {
 		return e, nil, err
 	}
-	units, _, err := c.observe(ctx, names)
+	idle, err := c.servicesBehindSockets(ctx)
+	if err != nil {
+		return e, nil, err
+	}
+	units, _, err := c.observe(ctx, slices.Concat(running, idle))
 	if err != nil {
 		return e, nil, err
 	}
@@ -81,6 +85,30 @@ func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation
 		}
 	}
 	return e, looping, nil
+}
+
+// servicesBehindSockets returns the services that are idle, and that a connection would start.
+func (c Client) servicesBehindSockets(ctx context.Context) (idle []string, _ error) {
+	listening, err := c.listUnits(ctx, "socket", "listening")
+	if err != nil {
+		return nil, err
+	}
+	sockets, err := c.ShowAll(ctx, "Id,Triggers", listening)
+	if err != nil {
+		return nil, err
+	}
+
+	var names []string
+	for _, socket := range sockets {
+		names = append(names, strings.Fields(socket["Triggers"])...)
+	}
+	units, triggers, err := c.observe(ctx, names)
+	for name, u := range units {
+		if u["LoadState"] == "loaded" && u.Stopped() && !u.down(triggers) {
+			idle = append(idle, name)
+		}
+	}
+	return idle, err
 }
 
 // AwaitStable watches services until each is stable or can no longer become so in time, and returns

@@ -43,20 +43,25 @@ func startedAgo(age time.Duration) string {
 	return fmt.Sprint(" ActiveEnterTimestampMonotonic=", (monotonicNow() - age).Microseconds())
 }
 
-// fakeSystemd has the given services, and the active socket a.socket.
+// fakeSystemd has the given services, and the active socket a.socket, which starts idle.service.
 func fakeSystemd(services map[string]timeline) Client {
 	began := time.Now()
 	return func(_ context.Context, _ string, args ...string) (out string, _ error) {
-		for name, properties := range services {
-			if args[0] == "list-units" {
+		if slices.Contains(args, "--type=socket") {
+			return "a.socket\n", nil
+		}
+
+		second := int(time.Since(began).Seconds())
+		for name, propertiesAt := range services {
+			properties := strings.Fields(propertiesAt(second))
+			if args[0] == "list-units" && slices.Contains(properties, "SubState=running") {
 				out += name + "\n"
 			} else if slices.Contains(args, name) {
-				second := int(time.Since(began).Seconds())
-				out += "Id=" + name + "\n" + strings.Join(strings.Fields(properties(second)), "\n") + "\n\n"
+				out += "Id=" + name + "\n" + strings.Join(properties, "\n") + "\n\n"
 			}
 		}
 		if slices.Contains(args, "a.socket") {
-			out += "Id=a.socket\nActiveState=active\n"
+			out += "Id=a.socket\nActiveState=active\nTriggers=idle.service\n"
 		}
 		return out, nil
 	}
@@ -91,6 +96,7 @@ func TestAwaitStable(t *testing.T) {
 		"loop on an old systemd": {func(second int) string { return upUnit + fmt.Sprint("ActiveEnterTimestampMonotonic=", second/8) }, Restarting},
 		"never finishes a start": {always("ActiveState=activating SubState=start " + onDemand), "start"},
 		"fails late":             {changesAt(58, "ActiveState=failed SubState=failed"), "failed"},
+		"its socket is gone":     {always(deadUnit + "TriggeredBy=b.socket ExecMainCode=0"), Dead},
 		"stopped":                {always(deadUnit), Dead},
 		"removed":                {always(deadUnit + "LoadState=not-found"), Removed},
 		"removed while it runs":  {always(upUnit + "LoadState=not-found"), Removed},
@@ -144,6 +150,25 @@ func TestExpectLeavesOutWhatAChangeCannotPreserve(t *testing.T) {
 	got := fmt.Sprint(e.Services, e.MayVanish, looping)
 	if want := "[crashed-once job just-started steady] [job] [looping]"; got != want {
 		t.Errorf("watched, may vanish, looping: got %s, want %s", got, want)
+	}
+}
+
+// A service that waits behind its socket is available, so a change must preserve it, unless it was
+// already broken.
+func TestExpectIncludesServicesBehindSockets(t *testing.T) {
+	for state, want := range map[string]string{
+		deadUnit: "[idle.service]",
+		"LoadState=loaded ActiveState=failed SubState=failed ": "[]",
+		"LoadState=not-found ActiveState=inactive ":            "[]",
+	} {
+		systemd := fakeSystemd(map[string]timeline{"idle.service": always(state + "TriggeredBy=a.socket ExecMainCode=0")})
+
+		e, _, err := systemd.Expect(t.Context(), time.Minute)
+
+		testcheck.NoError(t, err)
+		if got := fmt.Sprint(e.Services); got != want {
+			t.Errorf("with %s: watched %s, want %s", state, got, want)
+		}
 	}
 }
 
