@@ -324,6 +324,7 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Plugins:    n.plugins(),
 		Secret:     n.paramEndpoint.Secret,
 		Rollout:    n.associations.Rollout,
+		Release:    n.associations.Release,
 		Personal:   n.accounts,
 		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,

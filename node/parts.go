@@ -40,7 +40,7 @@ func (n *Node) hostParts() []part.Named {
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
 	n.patches.Pins = n.associations.Pins
 	values := files.Values{
-		Record:    n.associations.OwnRecord,
+		Record:    n.associations.RecordFor,
 		Groups:    n.associations.HostGroups,
 		Table:     n.inventory.Table,
 		Parameter: n.paramEndpoint.Parameter,

@@ -116,6 +116,7 @@ func (s *step) applyChange(change *entry.ChangeV1) error {
 	if err := checkWrittenOnce(written); err != nil {
 		return err
 	}
+	s.markRelabeled(written)
 	return s.checkRollbacks(written, change.Basis)
 }
 

@@ -85,6 +85,7 @@ func (s *Server) newHandlers() *handlers {
 		Control: cfg.Control,
 		Now:     cfg.Now,
 		Cluster: cluster,
+		Drained: h.associations.DrainedHosts,
 	}
 	h.definitions = &definitionapi.Handlers{
 		Files:     cfg.Files,

@@ -61,6 +61,10 @@ const (
 	// it as an unknown parameter, and so never changes without being drained.
 	Hooks = "FleetHooksNeedUpgrade"
 
+	// ReleaseDrain names an association. The host runs no step of such a command. Instead, it forgets
+	// that the association has left it out of service.
+	ReleaseDrain = "FleetReleaseNeedsUpgrade"
+
 	// fromStep marks a set of parameters that a step passes to a nested document. References in
 	// those values were already expanded, so any that remain are literal text. The marker is never
 	// sent.
@@ -71,7 +75,7 @@ const (
 func IsCarried(parameter string) bool {
 	switch parameter {
 	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
-		QuotingNeedsUpgrade, Tunnels, Association, Hooks, fromStep:
+		QuotingNeedsUpgrade, Tunnels, Association, Hooks, ReleaseDrain, fromStep:
 		return true
 	}
 	return false
@@ -80,7 +84,7 @@ func IsCarried(parameter string) bool {
 // RefuseHostMarkers fails if the parameters of a task or step have a reserved name that changes how
 // a host runs d. The error is that of release 0.4.0, which does not know these names.
 func RefuseHostMarkers(d *Document, parameters map[string][]string) error {
-	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, QuotingNeedsUpgrade} {
+	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, QuotingNeedsUpgrade, ReleaseDrain} {
 		if _, set := parameters[name]; set {
 			return d.unknownParameter(name)
 		}

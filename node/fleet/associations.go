@@ -191,6 +191,9 @@ type AssociationHost struct {
 	Status     SyncStatus `json:"Status"`
 	Reason     string     `json:"Reason,omitempty"`
 
+	// Stranded is set if a failed change has left the host drained, and no run will return it to service.
+	Stranded bool `json:"Stranded,omitempty"`
+
 	// These are as the host last reported them, even if Status is SyncUnknown.
 	Reported       SyncStatus `json:"Reported,omitempty"`
 	Captured       Instant    `json:"Captured,omitzero"` // when the host last confirmed these values
@@ -200,6 +203,11 @@ type AssociationHost struct {
 	LastCorrected  Instant    `json:"LastCorrected,omitzero"`
 	Corrections    int        `json:"Corrections,omitempty"` // drift corrections in the last 7 days
 	RecurringDrift bool       `json:"RecurringDrift,omitempty"`
+}
+
+// ReleaseAdvice says what to do about hosts that an association has stranded.
+func ReleaseAdvice(association, hosts string) string {
+	return "return it to service by hand, then run: fleet state run " + association + " --release " + hosts
 }
 
 // DescribeAssociationRunsRequest asks an online host for its recent runs of an association.

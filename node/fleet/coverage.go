@@ -88,6 +88,7 @@ const (
 	EffectEnds    = "Ends"
 	EffectSkips   = "Skips"
 	EffectWarns   = "Warns"
+	EffectEmpties = "Empties" // a template no longer lists any host
 
 	// When access is revoked: work that goes on, and what the person created that stays.
 	EffectContinues = "Continues"

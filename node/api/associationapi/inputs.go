@@ -20,6 +20,10 @@ func (e *evidence) staleReason(name string) string {
 		return ""
 	}
 
+	if e.scope.Store.Relabeled(name) != nil {
+		return "the labels changed together with a version that is not active, so the host keeps the earlier labels until a rollout passes"
+	}
+
 	var inputs []verdict.Input
 	for _, use := range active.Uses {
 		// Hosts look up a package's fixed version at each run, so their own result covers it.

@@ -96,19 +96,22 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 
 	for _, n := range e.nodes {
 		// A host that matches the targets but is outside the owner's roles is listed with that reason.
+		report, reported := reports[n.ID]
+		stranded := reported && isStranded(report)
 		exclusion := ""
-		if !want.selects(n) {
+		if !want.selects(n) && !stranded {
 			exclusion = exclusionReason(n)
 			if exclusion == "" {
 				continue // not a target
 			}
 		}
 		unavailable := e.unavailableReason(n.ID)
-		report, reported := reports[n.ID]
 
 		// The first case that applies decides. A report counts only if no other case does.
 		row := unknownState(d.Name, n, want.severity, report)
 		switch {
+		case stranded:
+			markStranded(&row.AssociationHost, report)
 		case exclusion != "":
 			row.Reason = exclusion
 		case unavailable == "" && slices.Contains(failedHosts, n.ID):

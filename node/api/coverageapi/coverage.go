@@ -108,10 +108,15 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 	if err != nil {
 		return nil, err
 	}
+	stranding, err := h.strandingEffects(ctx, c.Scope, consequences, proposed)
+	if err != nil {
+		return nil, err
+	}
+	consequences = append(consequences, stranding...)
 	consequences = append(consequences, revocationEffects(c.Scope, before, after, req.Changes, in.Stamp)...)
 	return &fleet.PreviewChangesResult{
 		Consequences: consequences,
-		Broken:       brokenWork(c.Scope, proposed, h.Now().UnixNano()),
+		Broken:       append(brokenWork(c.Scope, proposed, h.Now().UnixNano()), emptiedLists(consequences)...),
 		InUse:        removedInUse(c.Scope, before, after),
 	}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet/node/api/clusterview"
+	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/raftfsm/state"
@@ -23,4 +24,5 @@ type Handlers struct {
 	Control Control
 	Now     func() time.Time
 	Cluster *clusterview.Source
+	Drained func(ctx context.Context, sc *scope.Scope, association string) ([]*fleet.Node, error)
 }

@@ -21,6 +21,12 @@ var brokenCodes = []string{
 	warning.NoHosts.Code,
 }
 
+// emptiedLists returns the consequences that leave a template without hosts. They count as broken work,
+// because the template's service usually is.
+func emptiedLists(all []fleet.Consequence) []fleet.Consequence {
+	return slices.DeleteFunc(slices.Clone(all), func(c fleet.Consequence) bool { return c.Effect != fleet.EffectEmpties })
+}
+
 // brokenWork returns the warnings with brokenCodes about the work that the caller may read.
 func brokenWork(sc *scope.Scope, survey *coverage.Survey, now int64) (broken []fleet.Consequence) {
 	for _, work := range survey.Work {

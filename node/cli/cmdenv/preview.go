@@ -49,7 +49,7 @@ func (e *Env) Previewed(cmd *cli.Command) {
 		if Opt.DryRun.Get(c) {
 			return e.dryRunAction(c, action)
 		}
-		c.Context = client.WithReviewer(c.Context, e.WarnOfConsequences)
+		c.Context = client.WithReviewer(c.Context, e.reviewerFor(c))
 		return action(c)
 	}
 }
@@ -84,11 +84,29 @@ func Rehearse(c *cli.Context, api *client.Client, do func(context.Context) error
 	return err
 }
 
+// reviewerFor returns the reviewer of a command. It is like WarnOfConsequences, but at a terminal it
+// asks before a change that empties a list of hosts.
+func (e *Env) reviewerFor(c *cli.Context) client.Reviewer {
+	return func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		consequences, err := e.warnOfConsequences(ctx, api, changes)
+		empties := slices.ContainsFunc(consequences, func(one fleet.Consequence) bool { return one.Effect == fleet.EffectEmpties })
+		if empties && e.InTTY {
+			return e.ConfirmUnlessYes(c, "Leave that list empty?")
+		}
+		return err
+	}
+}
+
 // WarnOfConsequences is a client.Reviewer that only prints warnings.
 func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+	_, err := e.warnOfConsequences(ctx, api, changes)
+	return err
+}
+
+func (e *Env) warnOfConsequences(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) ([]fleet.Consequence, error) {
 	result, err := standing.Preview(ctx, api, changes, consequencesOnly)
 	if fleet.KindOf(err) == fleet.NoQuorum || ctx.Err() != nil {
-		return err
+		return nil, err
 	}
 
 	// Any other failure must not prevent the change. result is not nil even then.
@@ -96,7 +114,7 @@ func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, change
 		e.Notes([]string{"cannot check what this change stops or narrows: " + err.Error()})
 	}
 	e.WarningLines(standing.SideEffects(result.Consequences))
-	return nil
+	return result.Consequences, nil
 }
 
 func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) error {

@@ -72,9 +72,13 @@ Examples:
 is already running, waits for that one. The voters drive the rollout, so it continues if
 you press Ctrl-C. To stop it, pause the association.
 
-Example:
-  fleet state run no-telnet` + rolloutExits,
-				Flags: cmdenv.Flags(followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+--release runs nothing. Use it after you have dealt with a host that a failed change
+left drained, so that it no longer counts as failed or holds its cluster back.
+
+Examples:
+  fleet state run no-telnet
+  fleet state run app --release app5` + rolloutExits,
+				Flags: cmdenv.Flags(followFlags(), []cli.Flag{opt.Release.Define("only forget that the hosts `SET` are drained")}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, defverbs.ForNames(stateRun)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",

@@ -9,5 +9,5 @@ var opt = flagdef.Bind[struct {
 
 	Limit, Offset flagdef.Int
 
-	Description, Host, Mode, Severity, Timezone flagdef.String
+	Description, Host, Mode, Release, Severity, Timezone flagdef.String
 }]()

@@ -123,6 +123,9 @@ func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
+	if opt.Release.IsSet(c) {
+		return stateRelease(env, c, api)
+	}
 
 	// Package staterollout takes the result of a put. A run is like a put that stores no new version.
 	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}

@@ -8,6 +8,7 @@
 package staterollout
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -231,7 +232,7 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 			"older agents count as offline until you upgrade them",
 		})
 	}
-	return rolloutExit(r.AssociationView)
+	return cmp.Or(reportStranded(env, c, api, r.AssociationView), rolloutExit(r.AssociationView))
 }
 
 // rolloutExit returns the exit code for a rollout that has ended; see rolloutExits in statecmd.

@@ -6,6 +6,8 @@ package engine
 // also decides which hosts the revision applies to. A stamp is the time of a log entry.
 
 import (
+	"slices"
+
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
 	"fleet/node/spec/association"
@@ -29,6 +31,10 @@ type Active struct {
 	job        []byte                 // nil if it depends on the host
 	votersOnly bool                   // hosts must not start a run themselves
 
+	// Relabeled is set if hosts must keep their earlier labels; see state.View.Relabeled.
+	Relabeled bool
+	successor []fleet.WindowTarget // the targets of the newest version, if Relabeled is set
+
 	// Despite votersOnly, the hosts that this rollout missed may start their first run. It can be nil.
 	catchUpWith *state.Execution
 }
@@ -47,13 +53,37 @@ func (a *Active) restrictToVoters(v state.View, rollouts state.Rollouts) {
 	}
 }
 
+// noteRelabeling sets a.Relabeled. The hosts whose labels were renamed match only the newest version's
+// targets, and need the active one to go back to.
+func (a *Active) noteRelabeling(v state.View, d *fleet.Definition) {
+	a.Relabeled = v.Relabeled(d.Name) != nil
+	if !a.Relabeled {
+		return
+	}
+	if newest, err := association.Parse(v.DefinedContent(d.Newest().Content)); err == nil {
+		a.successor = newest.Targets
+	}
+}
+
+// GoBackLimit returns how many of the hosts of the last rollout may undo it at once.
+func (a *Active) GoBackLimit(v state.View) (limit, hosts int) {
+	if last := v.Rollouts(a.Name).Last; last != nil {
+		n := last.Hosts.Counts
+		hosts = n.Succeeded + n.Failed + n.Partial + n.Offline + n.NotStarted
+	}
+
+	const anyErrors = ""
+	limit, _ = absoluteLimits(association.Rollout(a.Association).Tasks[0].MaxConcurrency, anyErrors, hosts)
+	return limit, hosts
+}
+
 // Selector returns a predicate that matches an association's hosts. An association with a
 // Problem stays assigned, so that its hosts report it as unknown and keep their records. If
 // the owner has lost all permissions, every targeted host matches.
 func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
-	targets := make([]func(*fleet.Node) bool, len(a.Association.Targets))
-	for i := range targets {
-		targets[i] = matcher(v, &a.Association.Targets[i])
+	var targets []func(*fleet.Node) bool
+	for _, target := range slices.Concat(a.Association.Targets, a.successor) {
+		targets = append(targets, matcher(v, &target))
 	}
 
 	return func(n *fleet.Node) bool {

@@ -77,6 +77,7 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 	}
 
 	a.restrictToVoters(v, rollouts)
+	a.noteRelabeling(v, d)
 	c.setPauseState(v, a, d, rollouts)
 
 	if r.owner != nil && r.owner.Until != 0 {
@@ -177,10 +178,12 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 	// A Problem keeps the host from starting a run by itself. It still gets the job, from which
 	// patching learns the packages that it must not upgrade.
 	switch {
-	case a.WaitsForVoters(n):
+	case a.WaitsForVoters(n), a.votersOnly && a.Relabeled:
 		assigned.Problem = association.VotersInstall
 	case a.votersOnly:
 		assigned.Problem = association.FirstRunAllowed
+	case a.Relabeled:
+		assigned.Problem = association.LabelsChanged
 	}
 
 	switch {

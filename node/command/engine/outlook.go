@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/hosttemplate"
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/distributor"
@@ -36,6 +37,9 @@ type Part struct {
 	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older
 	// release would run for real.
 	UnsafeCheck bool
+
+	// Lists returns the hosts that its templates list. It is nil if the command is not known.
+	Lists func() []hosttemplate.Group
 }
 
 // describeCommand sets the fields that follow from the part's command.
@@ -43,6 +47,12 @@ func (p *Part) describeCommand(r *run, command *bound) {
 	p.Secrets = command.secrets
 	p.Packages = command.packages()
 	p.UnsafeCheck = r.isUnsafeCheck(command)
+
+	view, owner := r.View, r.owner
+	p.Lists = func() []hosttemplate.Group {
+		groups, _ := HostGroups(view, owner, command.document, command.req.Parameters) //nolint:errcheck // lists that are too large are not empty
+		return groups
+	}
 }
 
 // A Package is a version of a software package. An empty Version is the default one.

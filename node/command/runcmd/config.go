@@ -79,6 +79,9 @@ type Config struct {
 	// may return nil.
 	Rollout func(ctx context.Context, t *ticket.Ticket, mark []string, parameters map[string][]string) *Observer
 
+	// Release replaces the steps of a command that has the parameter document.ReleaseDrain. It may be nil.
+	Release func(ctx context.Context, association string) Outcome
+
 	// Personal provides personal accounts. If it is nil, sessions that need one are refused.
 	Personal PersonalAccounts
 

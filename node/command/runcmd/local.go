@@ -293,9 +293,13 @@ func (r *Runner) recordProcess(k journal.Key, j *job, s journal.Spawned) error {
 }
 
 // observerOf returns the observer of a command with which the voters roll out an association, or nil
-// for any other command. A parameter marks such a command. An operator could set it too, so it counts
+// for an ordinary command. A parameter marks such a command. An operator could set it too, so it counts
 // only with a derived command ID, which only the voters can use.
 func (r *Runner) observerOf(ctx context.Context, k journal.Key, j *job) *Observer {
+	if names, releases := j.parameters[document.ReleaseDrain]; releases {
+		return &Observer{Skip: r.releaseDrain(ctx, j, names)}
+	}
+
 	mark := j.parameters[document.Association]
 	if mark == nil || r.cfg.Rollout == nil || !fleet.IsDerivedID(string(j.ticket.Command)) {
 		return nil
@@ -306,6 +310,15 @@ func (r *Runner) observerOf(ctx context.Context, k journal.Key, j *job) *Observe
 		defer r.setAwaitedAssociation(k, "")
 	}
 	return r.cfg.Rollout(ctx, j.ticket, mark, j.parameters)
+}
+
+// releaseDrain returns the outcome of a command with the parameter document.ReleaseDrain. A role that is
+// limited to some documents does not allow that parameter, so the sender could run any script as root.
+func (r *Runner) releaseDrain(ctx context.Context, j *job, names []string) Outcome {
+	if len(names) != 1 || !j.account.Own || r.cfg.Release == nil {
+		return Outcome{State: fleet.Failed, Code: -1, Reason: "releasing a host requires root, and one association"}
+	}
+	return r.cfg.Release(ctx, names[0])
 }
 
 // notifyObserver gives an observer, which may be nil, the output and outcome of a command.

@@ -148,6 +148,7 @@ func (c *comparison) compareRunning() {
 	old, w := c.old, c.changed
 	c.comparePermissions()
 	c.comparePackages()
+	c.compareLists()
 
 	// patching is the version of an association while it installs patches, and otherwise 0.
 	editedWhilePatching := old.patching != 0 && w.patching > old.patching

@@ -111,6 +111,9 @@ func New(ctx context.Context, store *state.Store, in engine.Input, noun, name st
 	return s, nil
 }
 
+// Node returns a host as it is in the survey's state, or nil.
+func (s *Survey) Node(id fleet.NodeID) *fleet.Node { return s.store.Node(id) }
+
 func (s *Survey) add(typ, name string) *Work {
 	w := &Work{Type: definition.Of(typ), Name: name}
 	s.Work = append(s.Work, w)

@@ -22,6 +22,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/runbook"
+	"fleet/node/spec/warning"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -134,6 +135,18 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	}
 	s.checkOwner(w, noNextRun)
 	s.setParts(w, parts...)
+	s.checkRelabeled(w)
+}
+
+// checkRelabeled warns if hosts keep their earlier labels, and no rollout is about to end that.
+func (s *Survey) checkRelabeled(w *Work) {
+	rollouts := s.store.Rollouts(w.Name)
+	if s.store.Relabeled(w.Name) == nil || rollouts.Active == nil {
+		return
+	}
+	if rollouts.Open == nil && !engine.NeedsRollout(s.store.View, w.Name) {
+		w.warn(warning.LabelsKept.With(w.Name))
+	}
 }
 
 // predictAssociation returns the parts of the version that hosts apply, or are about to. It marks w

@@ -124,13 +124,14 @@ func (rec *Reconciler) adopt(list, held *association.List) {
 	rec.markLost(list)
 	rec.trackDropped(list)
 
+	keepErr := rec.keepLabels(list, held)
 	writeErr := rec.files.writeList(list)
 	rec.unstored = writeErr != nil
 	if rec.unstored { // delete the old list, so that it is not run after an agent restart
 		writeErr = errors.Join(writeErr, os.Remove(filepath.Join(rec.files.dir, listFile)))
 	}
 
-	groups := rec.files.listedHosts(list)
+	groups := rec.listedHosts(list)
 	rec.mu.Lock()
 	clear(rec.confirmed)
 	rec.setListLocked(list)
@@ -139,7 +140,7 @@ func (rec *Reconciler) adopt(list, held *association.List) {
 	rec.mu.Unlock()
 
 	pruneErr := rec.files.prune(keep)
-	if err := errors.Join(writeErr, pruneErr); err != nil {
+	if err := errors.Join(keepErr, writeErr, pruneErr); err != nil {
 		rec.log.Warn("failed to store the association list", "err", err)
 	}
 	if !sameRecordings(list.Recordings, held.Recordings) {
@@ -176,7 +177,7 @@ func (rec *Reconciler) setListLocked(list *association.List) {
 func (rec *Reconciler) forgetLocked(previous *association.List) (keep []string) {
 	keep = slices.Collect(maps.Keys(rec.lostRecords))
 	for _, a := range rec.list.Assignments {
-		keep = append(keep, jobFile(a.Job))
+		keep = append(keep, jobFile(a.Job), jobFile(rec.asRunLocked(&a).Job))
 	}
 
 	for name, r := range rec.records {
@@ -188,7 +189,7 @@ func (rec *Reconciler) forgetLocked(previous *association.List) (keep []string) 
 			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
 		case rec.list.Find(name) != nil, rec.mayEnterList(name, last, previous):
 			keep = append(keep, recordFile(name))
-		case r.Drain.inProgress(): // only the record shows that a hook may have taken the host out of service
+		case r.Drain.inProgress(), r.isDrained(): // only the record shows that a hook may have taken the host out of service
 			keep = append(keep, recordFile(name))
 		default:
 			delete(rec.records, name)

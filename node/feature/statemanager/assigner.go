@@ -56,7 +56,8 @@ const (
 
 // Assigner runs on quorum members and serves each host its association list.
 type Assigner struct {
-	host Quorum
+	host  Quorum
+	slots slotTable
 
 	mu       sync.Mutex // guards what follows
 	catalog  *engine.Catalog
@@ -182,13 +183,15 @@ func (a *Assigner) ExchangeDigest(ctx context.Context, node fleet.NodeID, held *
 }
 
 func (a *Assigner) list(ctx context.Context, store *state.Store, node fleet.NodeID) (*association.List, map[fleet.Digest][]byte, error) {
-	catalog, err := a.Catalog(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
+	// The host is read first. A catalog from before a change of its labels could assign it a version that
+	// the same change has replaced.
 	n := store.Node(node)
 	if n == nil {
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "this voter does not know host %s", node)
+	}
+	catalog, err := a.Catalog(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
 	list, jobs := catalog.List(store.View, n)
 	return list, jobs, nil
@@ -211,6 +214,7 @@ func (a *Assigner) Answer(s *rpc.Server) {
 
 	rpc.MethodOwnRecord.Handle(s, a.ownRecord)
 	rpc.MethodHostGroups.Handle(s, a.hostGroups)
+	rpc.MethodGoBack.Handle(s, a.serveGoBack)
 	rpc.MethodWithdrawn.Handle(s, a.serveWithdrawn)
 
 	rpc.MethodJobs.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
@@ -234,6 +238,9 @@ func (a *Assigner) Answer(s *rpc.Server) {
 
 // Lead tells hosts when their lists change, so that they need not wait for a heartbeat.
 func (a *Assigner) Lead(ctx context.Context) {
+	a.slots.reset(time.Now())
+	defer a.slots.reset(time.Time{})
+
 	for {
 		began := time.Now()
 		store := a.host.Store()

@@ -96,7 +96,7 @@ func (rec *Reconciler) whyObsolete(ctx context.Context, name string, r run) stri
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 	a := rec.list.Find(name)
-	if a == nil || a.Paused || a.Job != r.Job {
+	if a == nil || a.Paused || rec.asRunLocked(a).Job != r.Job {
 		return "the association was changed, paused or removed"
 	}
 	return ""

@@ -52,6 +52,7 @@ type situation struct {
 	record    *record // may be nil
 	boot      string
 	listing   listing // the hosts that the job lists
+	slot      backSlot
 	now       time.Time
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
@@ -124,6 +125,8 @@ func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) 
 		return s.now, "it has not run since the host booted"
 	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && ranOtherRevision:
 		return noNextRun, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
+	case s.needsSlot() && !s.slot.held:
+		return noNextRun, s.waitForSlot()
 	case s.Schedule.Recurs() && ranOtherRevision:
 		return s.now, "the host is undoing a change that was not activated"
 	case s.Schedule.Recurs() && listedHostsChanged:
@@ -256,13 +259,14 @@ func (s *situation) planNextScheduled(own *run) (next time.Time, unknown string)
 
 func (rec *Reconciler) situationLocked(a *association.Assignment) *situation {
 	return &situation{
-		Assignment: a,
+		Assignment: rec.asRunLocked(a),
 		host:       rec.host.ID(),
 		epoch:      rec.list.Epoch,
 		timetable:  rec.timetables[a.Name],
 		record:     rec.records[a.Name],
 		boot:       rec.boot,
 		listing:    rec.listings[a.Name],
+		slot:       rec.slots[a.Name],
 		now:        rec.host.Now().Round(0), // compare by the wall clock only
 		confirmed:  rec.confirmedAtLocked(),
 	}

@@ -42,6 +42,9 @@ func (a *Assigner) hostGroups(ctx context.Context, peer identity.Peer, req *rpc.
 	if _, targeted := state.TargetIndex(c, peer.Node); !targeted {
 		return nil, errNotRunning
 	}
+	if wasRelabeled(v, c) {
+		return nil, fleet.Errorf(fleet.Denied, "the labels have changed together with a newer version")
+	}
 	sender, err := patchrun.CurrentSender(v, c, v.LastStamp())
 	if err != nil {
 		return nil, err
@@ -60,6 +63,16 @@ func (a *Assigner) hostGroups(ctx context.Context, peer identity.Peer, req *rpc.
 
 	groups, err := engine.HostGroups(v, sender, d, parameters)
 	return &rpc.HostGroupsResponse{Groups: groups}, err
+}
+
+// wasRelabeled reports whether a command rolls out a revision that a change with labels has since replaced.
+func wasRelabeled(v state.View, c *fleet.Command) bool {
+	rollout := v.Execution(c.Execution)
+	if rollout == nil || rollout.Type != fleet.AssociationType {
+		return false
+	}
+	mark := v.Relabeled(rollout.Name)
+	return mark != nil && c.Created < mark.Since
 }
 
 // HostGroups returns the hosts that the templates of a command or local run list.

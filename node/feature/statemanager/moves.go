@@ -86,10 +86,14 @@ func (rec *Reconciler) startListingLocked(name string) string {
 }
 
 // listedHosts returns the hosts that each job in a list has for its templates, by association.
-func (f files) listedHosts(list *association.List) map[string][]hosttemplate.Group {
+func (rec *Reconciler) listedHosts(list *association.List) map[string][]hosttemplate.Group {
 	all := map[string][]hosttemplate.Group{}
 	for _, a := range list.Assignments {
-		if job, err := f.job(a.Job); err == nil { // otherwise its run reports the error
+		rec.mu.Lock()
+		digest := rec.asRunLocked(&a).Job
+		rec.mu.Unlock()
+
+		if job, err := rec.files.job(digest); err == nil { // otherwise its run reports the error
 			all[a.Name] = job.Groups
 		}
 	}

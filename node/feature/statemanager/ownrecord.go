@@ -28,6 +28,9 @@ type storedRecord struct {
 	Format uint8         `msgpack:"v"`
 	Node   fleet.NodeID  `msgpack:"n"`
 	Record rpc.OwnRecord `msgpack:"r"`
+
+	// OfList is the record that belongs to the host's list, if a command has fetched a newer one since.
+	OfList *rpc.OwnRecord `msgpack:"l,omitempty"`
 }
 
 // ownRecord runs on a voter, and returns the name and labels of the calling host.
@@ -70,7 +73,11 @@ func (rec *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnR
 		return nil, fmt.Errorf("cannot get this host's name and labels from the voters: %w", err)
 	}
 
-	encoded := wire.MustMarshal(&storedRecord{Format: recordFormat, Node: rec.host.ID(), Record: *r})
+	fetched := storedRecord{Format: recordFormat, Node: rec.host.ID(), Record: *r}
+	if r.Index > list.Labels {
+		fetched.OfList = rec.parseExactCopy(stored, list)
+	}
+	encoded := wire.MustMarshal(&fetched)
 	if !bytes.Equal(encoded, stored) {
 		rec.disk.RLock()
 		defer rec.disk.RUnlock()
@@ -97,7 +104,27 @@ func (rec *Reconciler) parseCurrentCopy(content []byte, list *association.List) 
 	if stored.Record.Epoch != list.Epoch || stored.Record.Index < list.Labels {
 		return nil
 	}
+	if stored.OfList != nil && stored.OfList.Index == list.Labels {
+		return stored.OfList
+	}
 	return &stored.Record
+}
+
+// parseExactCopy is like parseCurrentCopy, but also rejects a copy that is newer than the list.
+func (rec *Reconciler) parseExactCopy(content []byte, list *association.List) *rpc.OwnRecord {
+	if r := rec.parseCurrentCopy(content, list); r != nil && r.Index == list.Labels {
+		return r
+	}
+	return nil
+}
+
+// ownRecordAt returns the name and labels that this host had for a list, or nil if it has no such copy.
+func (rec *Reconciler) ownRecordAt(list *association.List) *rpc.OwnRecord {
+	stored, err := rec.files.read(ownFile)
+	if err != nil {
+		return nil
+	}
+	return rec.parseExactCopy(stored, list)
 }
 
 // refreshOwnRecord keeps the copy current, if a template has ever needed one.

@@ -32,6 +32,8 @@ type record struct {
 	Lost  *lostRun `msgpack:"l,omitempty"`
 	Drain *drain   `msgpack:"d,omitempty"`
 
+	Kept *keptLabels `msgpack:"k,omitempty"`
+
 	PassedHooks *fleet.Digest `msgpack:"h,omitempty"` // the hooks that last passed; nil if none has since a failure
 
 	Forgotten bool `msgpack:"f,omitempty"` // it replaces a damaged record; see forgotten.go

@@ -35,7 +35,7 @@ func (rec *Reconciler) statusLocked() (rows []inventoryspec.Association) {
 	for i := range rec.list.Assignments {
 		rows = append(rows, rec.situationLocked(&rec.list.Assignments[i]).row())
 	}
-	return rows
+	return append(rows, rec.unassignedRowsLocked()...)
 }
 
 // reportLocked asks for a new inventory report if a status has changed.
@@ -62,7 +62,10 @@ func (s *situation) row() inventoryspec.Association {
 
 	// Besides the time of the next run, plan returns why the last result cannot be relied on, such as
 	// "it has not run since the host booted". That text is empty if the result is current.
-	_, whyUnknown := s.plan()
+	next, whyUnknown := s.plan()
+	if next.IsZero() && s.record.isDrained() {
+		return s.record.strandedRow()
+	}
 	row.Reason = whyUnknown
 
 	result := s.record.lastOf(s.Revision)

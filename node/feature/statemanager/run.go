@@ -40,6 +40,7 @@ func (rec *Reconciler) schedule(ctx context.Context, stop <-chan struct{}, wg *s
 	for {
 		wait := rec.startDue(ctx, wg, began)
 		signal(rec.send) // wake sendReceipts, in case a run has ended
+		signal(rec.goingBack)
 
 		var timeout <-chan time.Time
 		if wait > 0 {
@@ -89,7 +90,7 @@ func (rec *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began t
 	}
 
 	if len(rec.waiting) > 0 && locals < maxParallel {
-		a := rec.list.Find(rec.waiting[0])
+		a := rec.asRunLocked(rec.list.Find(rec.waiting[0]))
 		rec.waiting = rec.waiting[1:]
 		r := run{
 			AssociationRun: fleet.AssociationRun{CommandId: fleet.CommandID(fleet.RandomID()), Version: a.Version},

@@ -74,6 +74,7 @@ type Reconciler struct {
 	wake  chan struct{} // signals that a run may be due
 	send  chan struct{} // wakes sendReceipts, because a run may have ended or the voters changed
 
+	goingBack  chan struct{} // wakes followSlots, because the host may need a slot
 	confirming chan struct{} // semaphore that serializes ConfirmRecordingPolicies
 
 	asking sync.Mutex // serializes OwnRecord
@@ -88,6 +89,7 @@ type Reconciler struct {
 	records    map[string]*record   // by association, its recent runs
 	busy       map[string]*activity // by association, its run in progress
 	listings   map[string]listing   // by association, the hosts that its job lists
+	slots      map[string]backSlot  // by association; see goback.go
 	turn       string               // the association that may run its hooks; see drainturn.go
 	waiting    []string             // due associations, in the order in which they start
 	reported   []inventoryspec.Association
@@ -113,9 +115,11 @@ func New(host Host, inv Inventory) *Reconciler {
 		fetch:      make(chan struct{}, 1),
 		wake:       make(chan struct{}, 1),
 		send:       make(chan struct{}, 1),
+		goingBack:  make(chan struct{}, 1),
 		confirming: make(chan struct{}, 1),
 
 		busy:      map[string]*activity{},
+		slots:     map[string]backSlot{},
 		answered:  map[fleet.NodeID]time.Time{},
 		confirmed: map[fleet.NodeID]time.Time{},
 		dissent:   map[fleet.NodeID]time.Time{},
@@ -152,7 +156,7 @@ func (rec *Reconciler) loadStoredState() {
 	}
 
 	rec.setListLocked(list)
-	rec.followListingsLocked(rec.files.listedHosts(list))
+	rec.followListingsLocked(rec.listedHosts(list))
 }
 
 // handleInterruptedRun handles a run that was in progress when the agent last stopped.
@@ -184,6 +188,7 @@ func (rec *Reconciler) Run(ctx context.Context) error {
 		wg.Go(func() { rec.follow(working) })
 		wg.Go(func() { rec.sendReceipts(working) })
 		wg.Go(func() { rec.finishAbandoned(working) })
+		wg.Go(func() { rec.followSlots(working) })
 
 		// Leaving the fleet only prevents new runs. Those in progress use ctx.
 		rec.schedule(ctx, working.Done(), &wg)

@@ -118,3 +118,13 @@ func (v *values) hosts(selector ...string) (_ []Member, err error) {
 	}
 	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document and feature level 7", selector)
 }
+
+// atLeast returns a list of hosts unchanged, or fails the template if it is too short:
+//
+//	{{ range hosts "role=app" | atLeast 2 }}
+func atLeast(minimum int, list []Member) ([]Member, error) {
+	if len(list) < minimum {
+		return nil, fmt.Errorf("the template needs at least %d of these hosts, but finds %d", minimum, len(list))
+	}
+	return list, nil
+}

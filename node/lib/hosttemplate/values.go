@@ -79,6 +79,7 @@ func (v *values) functions() template.FuncMap {
 		"param":     func(name string) (string, error) { return v.host.Parameter(v.ctx, name) },
 		"inventory": func(table string) ([]map[string]string, error) { return v.host.Inventory(v.ctx, table) },
 		"hosts":     v.hosts,
+		"atLeast":   atLeast,
 		"label":     v.label,
 		"index":     index,
 		"int":       integer,

@@ -18,7 +18,7 @@ func Stranded(ctx context.Context, api *client.Client, v *fleet.AssociationView)
 	}
 	selected := map[fleet.NodeID]bool{}
 	for _, host := range hosts {
-		selected[host.InstanceId] = true
+		selected[host.InstanceId] = !host.Stranded
 	}
 
 	for _, step := range v.Rollout.Steps {
@@ -38,4 +38,20 @@ func Stranded(ctx context.Context, api *client.Client, v *fleet.AssociationView)
 
 	slices.Sort(names)
 	return slices.Compact(names), nil
+}
+
+// StillDrained returns the names of the hosts that a failed change has left out of service, and on
+// which no run of the association is due.
+func StillDrained(ctx context.Context, api *client.Client, v *fleet.AssociationView) (names []string, _ error) {
+	if v.Hosts.Failed == 0 {
+		return nil, nil
+	}
+
+	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: v.Name})
+	for _, host := range hosts {
+		if host.Stranded {
+			names = append(names, host.Host)
+		}
+	}
+	return names, err
 }

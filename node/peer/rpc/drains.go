@@ -23,3 +23,16 @@ type DrainFailure struct {
 	Reason      string `msgpack:"r"`
 	Drained     bool   `msgpack:"d,omitempty"`
 }
+
+// GoBackRequest asks the leader for a slot in which to undo a failed rollout, or renews or returns one.
+type GoBackRequest struct {
+	Association string `msgpack:"a"`
+	Holding     bool   `msgpack:"h,omitempty"` // the caller has a slot, or is out of service without one
+	Done        bool   `msgpack:"d,omitempty"`
+}
+
+// GoBackResponse gives the caller a slot, unless Wait is set.
+type GoBackResponse struct {
+	Wait         string `msgpack:"w,omitempty"`
+	PauseSeconds int    `msgpack:"p,omitempty"` // until the next request
+}

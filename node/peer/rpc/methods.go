@@ -93,6 +93,7 @@ var (
 
 	// A host asks the leader before an association drains it, and the leader queries it until it is back.
 	MethodDrainBegin = unary[DrainBeginRequest, DrainBeginResponse]("DrainBegin", fromAgents, permitQuota, 1<<10, 4<<10, 2, 15*time.Second)
+	MethodGoBack     = unary[GoBackRequest, GoBackResponse]("GoBack", fromAgents, permitQuota, 1<<10, 4<<10, 2, 5*time.Second)
 	MethodDrainState = unary[Empty, DrainStateResponse]("DrainState", fromQuorum, unmetered, 1<<10, 256<<10, 16, 5*time.Second)
 
 	// Forwarded by a host for its local root user; authorized by the root key's signature.

@@ -192,6 +192,8 @@ func samples() []any {
 		&VouchResponse{Nonvoter: true},
 		&DrainBeginRequest{Association: "app"},
 		&DrainBeginResponse{Wait: "wait", Broken: true},
+		&GoBackRequest{Association: "app", Holding: true, Done: true},
+		&GoBackResponse{Wait: "wait", PauseSeconds: 5},
 		&DrainStateResponse{Changing: true, Failures: []DrainFailure{{Association: "app", Reason: "reason", Drained: true}}},
 		&HostGroupsRequest{Command: command},
 		&HostGroupsResponse{Groups: []hosttemplate.Group{

@@ -72,6 +72,11 @@ type Assignment struct {
 	PausedAt uint64 `msgpack:"pa,omitempty"` // the log index of the pause
 }
 
+// LabelsChanged is the Problem of an assignment whose successor was stored together with labels, and is
+// not active. A host that has the job from before that change runs it anyway. Others, including all
+// older agents, report the text.
+const LabelsChanged = "the labels changed together with a version that is not active, so the host waits for a rollout to pass"
+
 // Job is what a host runs for an assignment.
 type Job struct {
 	Format     uint8          `msgpack:"v"`

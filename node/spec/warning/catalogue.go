@@ -127,9 +127,12 @@ var (
 		"{type} {name} stops at {time}, when its owner {owner} expires", "run fleet operator put {owner} --until DATE, or {steps}")
 	ParametersNotServed = define("ParametersNotServed", Problem, "Applications cannot read parameters",
 		"applications cannot read parameters at {address}: {cause}", "stop the process that uses that port, or set another port in fleet.yaml: parameters: 127.0.0.1:PORT")
+	LabelsKept = define("LabelsKept", Problem, "An association does not follow labels",
+		"association {name} keeps its earlier labels and host lists, because the version that changed them has failed",
+		"apply a working version, or go back to the earlier labels and version; see why it failed with: fleet state show {name}")
 	ClusterHeldBack = define("ClusterHeldBack", Problem, "A failed change holds a cluster back",
 		"association {name} failed on {host}, which holds its cluster back",
-		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that selects {host} and has it as the canary")
+		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that has it as the canary, or repair it and run: fleet state run {name} --release {host}")
 	PatchClusterIncomplete = define("PatchClusterIncomplete", Problem, "A host was patched while its cluster lacked a member",
 		"{details}", "fleet patch report {command}")
 	PatchFailed = define("PatchFailed", Critical, "Patching left a host out of service",

@@ -135,7 +135,7 @@ var anyLine = lazyregexp.New(`[^\n]+`)
 
 // Values are the sources of the values in templates.
 type Values struct {
-	Record    func(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error)
+	Record    func(ctx context.Context, command fleet.CommandID) (*rpc.OwnRecord, error)
 	Table     func(ctx context.Context, name string) ([]map[string]string, error)
 	Parameter func(ctx context.Context, name, selector string) (*paramstore.Version, error)
 	Groups    func(ctx context.Context, command fleet.CommandID) ([]hosttemplate.Group, error)
@@ -152,8 +152,7 @@ type templateHost struct {
 func (h *templateHost) Record(ctx context.Context) (name string, labels map[string]string, err error) {
 	tx := h.file.tx
 	if tx.record == nil {
-		scheduled := len(h.file.step.Ticket) == 0 // only a command has a ticket
-		tx.record, err = tx.actions.Values.Record(ctx, scheduled)
+		tx.record, err = tx.actions.Values.Record(ctx, h.file.step.Command)
 		if err != nil {
 			return "", nil, err
 		}

@@ -1,0 +1,35 @@
+package statecmd
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/display"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+)
+
+// stateRelease implements "fleet state run --release".
+func stateRelease(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	command, err := run.ReleaseDrain(c.Args().First())
+	if err != nil {
+		return err
+	}
+	results, err := command.Run(c.Context, api, targets.Selector{Sets: []string{opt.Release.Get(c)}})
+	if err != nil {
+		return err
+	}
+
+	var exit error
+	for _, result := range results {
+		fmt.Fprintf(env.Out, "%s  %s\n", display.EscapeCell(result.Name), display.EscapeCell(cmdenv.FirstOf(result.Reason, result.Status)))
+		if result.Status != fleet.Success.Details() {
+			exit = cmdenv.ExitError(cmdenv.ExitSome)
+		}
+	}
+	return exit
+}
