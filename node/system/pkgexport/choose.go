@@ -9,7 +9,9 @@ package pkgexport
 // takes the versions that any baseline would approve, and has the manager add their dependencies.
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,7 +46,18 @@ type choice struct {
 	imitation
 	product  string                    // such as Debian12
 	wanted   map[patchspec.Target]bool // the updates and their dependencies
+	needed   map[patchspec.Target]bool // the part of wanted that a host may install; see rejected.go
 	optional map[patchspec.Target]bool // the installed versions that an undo would restore
+}
+
+func newChoice(im imitation, product string) *choice {
+	return &choice{
+		imitation: im,
+		product:   product,
+		wanted:    map[patchspec.Target]bool{},
+		needed:    map[patchspec.Target]bool{},
+		optional:  map[patchspec.Target]bool{},
+	}
 }
 
 // selectSystemPackages scans each kind of host of a system, in an imitation below root.
@@ -63,24 +76,22 @@ func (x *Export) selectSystemPackages(ctx context.Context, s *exportspec.HostSys
 		return nil, err
 	}
 
-	wanted := map[patchspec.Target]bool{}
-	optional := map[patchspec.Target]bool{}
-
 	// Each bitmap selects the installed packages of one kind of host.
+	c := newChoice(im, s.Product())
 	for i, bitmap := range s.Hosts {
 		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
 		host, err := x.scanImitatedHost(ctx, im, s.Product(), s.PackagesOf(bitmap))
 		if err != nil {
 			return nil, err
 		}
-		if err := x.addWantedVersions(ctx, im, host, baselines, wanted); err != nil {
+		if err := x.addWantedVersions(ctx, c, host, baselines); err != nil {
 			return nil, err
 		}
-		for _, t := range replacedVersions(host, wanted) {
-			optional[t] = true
+		for _, t := range replacedVersions(host, c.wanted) {
+			c.optional[t] = true
 		}
 	}
-	return &choice{imitation: im, product: s.Product(), wanted: wanted, optional: optional}, nil
+	return c, nil
 }
 
 // scanImitatedHost finds the updates for a host with these packages, and warns of a stale mirror.
@@ -104,9 +115,8 @@ func (x *Export) scanImitatedHost(ctx context.Context, im imitation, product str
 }
 
 // baselines returns those that the hosts of a system may use.
-func (x *Export) baselines(s *exportspec.Sources) (all []*definition.Baseline, _ error) {
-	system, _ := patchspec.OSRelease(s.Release).System()
-	contents := slices.Clone(x.Request.Baselines)
+func (x *Export) baselines(s *exportspec.Sources) (systemBaselines, error) {
+	var contents []json.RawMessage
 	for _, name := range definition.PredefinedBaselines() {
 		if definition.OptionalBaseline(name) {
 			continue // few hosts use it, and it would enlarge every bundle; a stored copy is in the request
@@ -115,6 +125,14 @@ func (x *Export) baselines(s *exportspec.Sources) (all []*definition.Baseline, _
 		contents = append(contents, content)
 	}
 
+	system, _ := patchspec.OSRelease(s.Release).System()
+	stored, storedErr := parseBaselines(x.Request.Baselines, system)
+	predefined, predefinedErr := parseBaselines(contents, system)
+	return systemBaselines{stored: stored, predefined: predefined}, cmp.Or(storedErr, predefinedErr)
+}
+
+// parseBaselines returns those of some baselines that are for an operating system.
+func parseBaselines(contents []json.RawMessage, system string) (all []*definition.Baseline, _ error) {
 	for _, content := range contents {
 		b, err := definition.ParseBaseline(content)
 		if err != nil {
@@ -211,25 +229,35 @@ func (r *resolver) addOrBisect(ctx context.Context, versions []patchspec.Target)
 	r.addOrBisect(ctx, versions[half:])
 }
 
-// addWantedVersions adds to wanted what one host may install.
-func (x *Export) addWantedVersions(
-	ctx context.Context, im imitation, f *patchscan.Found, baselines []*definition.Baseline, wanted map[patchspec.Target]bool,
-) error {
-	dependencies := &resolver{manager: im, host: f, wanted: wanted, note: x.note}
-
+// addSets collects some sets of versions, and their dependencies.
+func (r *resolver) addSets(ctx context.Context, sets [][]patchspec.Target) {
 	// The sets overlap, so run the package manager only for a set that has a new version.
 	resolved := map[patchspec.Target]bool{}
-	for _, versions := range installableVersionSets(f, baselines, now()) {
+	for _, versions := range sets {
 		if slices.ContainsFunc(versions, func(t patchspec.Target) bool { return !resolved[t] }) {
-			dependencies.addOrBisect(ctx, versions)
+			r.addOrBisect(ctx, versions)
 		}
 		for _, t := range versions {
-			wanted[t] = true
+			r.wanted[t] = true
 			resolved[t] = true
 		}
 	}
+}
 
-	x.resolveAddedPackages(ctx, dependencies)
+// addWantedVersions adds to c what one host may install.
+func (x *Export) addWantedVersions(ctx context.Context, c *choice, f *patchscan.Found, baselines systemBaselines) error {
+	sets := installableVersionSets(f, baselines.all(), now())
+	accepted := baselines.withoutRejected(f, sets)
+
+	needed := &resolver{manager: c.imitation, host: f, wanted: c.needed, note: x.note}
+	needed.addSets(ctx, accepted)
+	x.resolveAddedPackages(ctx, needed)
+	maps.Copy(c.wanted, c.needed)
+
+	if !slices.EqualFunc(sets, accepted, slices.Equal) { // some are rejected
+		wanted := &resolver{manager: c.imitation, host: f, wanted: c.wanted, note: x.note}
+		wanted.addSets(ctx, sets)
+	}
 	return context.Cause(ctx)
 }
 

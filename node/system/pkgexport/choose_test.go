@@ -35,7 +35,7 @@ func TestAddedPackageWarnsInAnyHostOrder(t *testing.T) {
 	for _, results := range [][]error{{nil, conflict}, {conflict, nil}} {
 		x := &Export{added: map[patchspec.Named]error{jq: errors.New("not tried")}}
 		for _, err := range results {
-			testcheck.NoError(t, x.addWantedVersions(t.Context(), fixedClosure{err: err}, host, nil, map[patchspec.Target]bool{}))
+			testcheck.NoError(t, x.addWantedVersions(t.Context(), newChoice(fixedClosure{err: err}, host.Product), host, systemBaselines{}))
 		}
 		if x.added[jq] != nil || !slices.Equal(x.Notes, want) {
 			t.Errorf("results %v: error %v, notes %q; want only %q", results, x.added[jq], x.Notes, want)

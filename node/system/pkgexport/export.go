@@ -101,10 +101,10 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 	}
 
 	for i, c := range chosen {
-		if err := x.fetch(ctx, c.imitation, c.product, c.wanted, c.optional); err != nil {
+		if err := x.fetch(ctx, c); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.product, err)
 		}
-		if err := x.checkPackageSigners(ctx, &x.Request.Systems[i].Sources, c.imitation, c.wanted); err != nil {
+		if err := x.checkPackageSigners(ctx, &x.Request.Systems[i].Sources, c.imitation, c.needed); err != nil {
 			return nil, err
 		}
 	}

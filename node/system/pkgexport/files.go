@@ -111,25 +111,31 @@ func (x *Export) isAvailable(file fileset.File) bool {
 
 // fetch saves the wanted versions, and the optional ones that the indexes list. The optional
 // versions are the installed ones, which only an undo needs.
-func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[patchspec.Target]bool) error {
-	d, err := x.planDownloads(ctx, im, wanted, optional)
+func (x *Export) fetch(ctx context.Context, c *choice) error {
+	d, err := x.planDownloads(ctx, c.imitation, c.wanted, c.optional)
 	if err != nil {
 		return err
 	}
-	if err := x.downloadAll(ctx, im, product, d); err != nil {
+	if err := x.downloadAll(ctx, c.imitation, c.product, d); err != nil {
 		return err
 	}
 
-	for _, t := range slices.SortedFunc(maps.Keys(wanted), compareTargets) {
-		if !d.done[t] {
-			cause := cmp.Or(d.failed[t], errors.New("cannot get it with the checksum that its index lists"))
-			x.noteIncomplete("%s: left out %s: %v", product, t.Line(), cause)
-			x.addGap("%s: %s could not be downloaded", product, t.Line())
-			x.badPackages = append(x.badPackages, t)
+	for _, t := range slices.SortedFunc(maps.Keys(c.wanted), compareTargets) {
+		if d.done[t] {
+			continue
 		}
+		cause := cmp.Or(d.failed[t], errors.New("cannot get it with the checksum that its index lists"))
+		if !c.needed[t] {
+			x.note("%s: left out %s, which no host needs while the baselines reject that update: %s",
+				c.product, t.Line(), exportspec.WithoutUser(cause.Error()))
+			continue
+		}
+		x.noteIncomplete("%s: left out %s: %v", c.product, t.Line(), cause)
+		x.addGap("%s: %s could not be downloaded", c.product, t.Line())
+		x.badPackages = append(x.badPackages, t)
 	}
 
-	x.noteIrreversible(product, optional, d.done)
+	x.noteIrreversible(c.product, c.optional, d.done)
 	return nil
 }
 

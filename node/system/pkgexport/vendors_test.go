@@ -250,7 +250,9 @@ func (r *trip) exportRPM(updates ...patchspec.Target) {
 	for _, update := range updates {
 		wanted[update] = true
 	}
-	testcheck.NoError(r.t, x.fetch(r.t.Context(), im, "product", wanted, map[patchspec.Target]bool{}))
+	c := newChoice(im, "product")
+	c.wanted, c.needed = wanted, wanted
+	testcheck.NoError(r.t, x.fetch(r.t.Context(), c))
 	testcheck.NoError(r.t, x.checkPackageSigners(r.t.Context(), sources, im, wanted))
 }
 
