@@ -19,7 +19,7 @@ const (
 	ExecutionInProgress ExecutionStatus = "InProgress"
 	ExecutionWaiting    ExecutionStatus = "Waiting" // waiting for an approval or a lock, or to be resumed
 	ExecutionSuccess    ExecutionStatus = "Success"
-	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline or had to be left out
+	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline, had to be left out, or had an incomplete snapshot
 	ExecutionCutOff     ExecutionStatus = "TimedOut"   // no host failed, but the cutoff left some work undone
 	ExecutionFailed     ExecutionStatus = "Failed"
 	ExecutionCancelled  ExecutionStatus = "Cancelled"

@@ -145,6 +145,10 @@ func ParseLevel6PatchRemark(reason string) (r PatchRemark) {
 // AwaitsReboot reports whether all packages are in place, and take effect after a reboot.
 func (r PatchRemark) AwaitsReboot() bool { return strings.HasPrefix(r.Left, ReasonNeedsReboot) }
 
+// HasSnapshotGap reports whether the host's snapshot could not supply a repository or a patch.
+// Replicated code uses it, so changing it requires a feature level.
+func (r PatchRemark) HasSnapshotGap() bool { return strings.HasPrefix(r.Left, ReasonSnapshotGap) }
+
 func matchExact(tokens ...string) matcher {
 	return func(text string) bool { return slices.Contains(tokens, text) }
 }

@@ -73,6 +73,7 @@ const (
 	ReasonDrained       = "still drained: "
 	ReasonStale         = "stale: "
 	ReasonNeedsReboot   = "needs a reboot"
+	ReasonSnapshotGap   = "incomplete snapshot: "
 	ReasonRecovered     = "the fleet was recovered"
 	ReasonLinesRemoved  = "removed: "
 	ReasonUpgradeAgent  = ": upgrade it"

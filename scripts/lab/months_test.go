@@ -113,7 +113,7 @@ func (m *months) octoberWithLateHosts() {
 	})
 
 	// The new hosts have no label, and the window names no snapshot.
-	m.fleet(allDone, "window put night --node apt2,dnf2 --duration 1h --patch --reboot never --watch 1s --canary 0 --max-errors 100%")
+	m.fleet(allDone, "window put night --node apt2,dnf2 --duration 1h --patch --reboot never --watch 1s")
 	m.fleet(partlyDone, "window run night")
 	m.wantPackages(m.production, "lab-app=2 lab-late=1")
 	m.takeEvidence().Has(`acme +\S+ +4 +2 +2 +0 `).Has(`apt2 +NON_COMPLIANT +patches: 1 missing`)

@@ -334,7 +334,7 @@ func (p *patchView) finish(plan rollout.Plan, runErr error) error {
 	fmt.Fprintf(p.env.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
 
 	unmatched := p.warnOfUnmatchedPatterns()
-	if unmatched || counts.failed+counts.notStarted+counts.offline > 0 {
+	if unmatched || p.HasSnapshotGaps() || counts.failed+counts.notStarted+counts.offline > 0 {
 		fmt.Fprintln(p.env.Err, "fix the cause and run the command again to resume")
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}

@@ -69,7 +69,7 @@ Examples:
 zone, or in yours for a rollout or a deleted window.
 
   Success     every host succeeded
-  Incomplete  no host failed, but some were offline or had to be left out
+  Incomplete  no host failed, but some were offline, left out or had an incomplete snapshot
   TimedOut    the cutoff left some work undone
   Failed      a host failed, or a task could not start
   Cancelled   the run was stopped

@@ -98,3 +98,25 @@ func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
 		},
 	})
 }
+
+// A canary's snapshot lacks a repository. The other host is still patched, but the run is no success.
+func TestIncompleteSnapshot(t *testing.T) {
+	run := func(w *world, level uint32) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+		w.put("ada", task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}})
+		w.tick(time.Hour)
+		for _, w.reason = range []string{"canary; not fully patched: incomplete snapshot: it lacks epel", ""} {
+			w.succeed()
+		}
+	}
+	scenarios(t, map[string]func(*world){
+		"beside voters of 0.5.0": func(w *world) {
+			run(w, entry.TrustLevel-1)
+			w.want("Success: p[a] Success, p[b] Success", "1 not fully patched")
+		},
+		"at level 8": func(w *world) {
+			run(w, entry.TrustLevel)
+			w.want("Incomplete: p[a] Success, p[b] Incomplete", "the snapshot is incomplete for 1")
+		},
+	})
+}

@@ -38,6 +38,12 @@ func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	if n := gaps.incomplete; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
 	}
+	if n := gaps.snapshots; n > 0 && r.Features() >= entry.TrustLevel {
+		if last.Status == fleet.ExecutionSuccess {
+			last.Status = fleet.ExecutionIncomplete
+		}
+		reasons = append(reasons, fmt.Sprintf("the snapshot is incomplete for %d", n))
+	}
 	if n := gaps.risks; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
 	}
@@ -49,6 +55,7 @@ func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 type patchGaps struct {
 	unmatched  []string // patterns that matched nothing on any successful host
 	incomplete int      // successful hosts that are not fully patched
+	snapshots  int      // those of them whose snapshot lacks a repository or a patch
 	risks      int      // hosts that were patched while another cluster member was down
 }
 
@@ -68,6 +75,9 @@ func (r *run) patchGapsOf(task string) (gaps patchGaps) {
 			remark := r.remarkOf(row.Reason)
 			if remark.Left != "" {
 				gaps.incomplete++
+			}
+			if remark.HasSnapshotGap() {
+				gaps.snapshots++
 			}
 			unmatchedByHost = append(unmatchedByHost, remark.Unmatched)
 		}

@@ -87,7 +87,8 @@ func TestSnapshotWithBadAptSources(t *testing.T) {
 
 	r, _ := h.run(Order{Operation: patchspec.Install, Snapshot: snapshot}, "")
 	same(t, "installed", h.sh(debList), "app.all 2\ntool.all 1")
-	wantUnknown(t, r, "does not have the repository", "mirror late", "main-security/contrib", "the key "+newKey)
+	same(t, "problem", r.Problem(), "")
+	contains(t, r.Doubt(), "does not have the repository", "mirror late", "main-security/contrib", "the key "+newKey)
 
 	// Fleet-Package can install from the other sources, but cannot know which version is the latest.
 	desired := Desired{Dir: h.Path("/state"), Snapshot: snapshot, Packages: []patchspec.Named{{Name: "extra"}}, State: patchspec.Present}

@@ -24,11 +24,13 @@ import (
 func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	// A failed refresh does not stop the scan, which reports it as a reason for an unknown result.
 	w.saved.Refresh = ""
-	if err := w.refresh(ctx); err != nil {
-		w.saved.Refresh = err.Error()
+	refreshErr := w.refresh(ctx)
+	if refreshErr != nil {
+		w.saved.Refresh = refreshErr.Error()
 	}
 
 	clear(w.failures) // left from a scan with the previous package lists
+	w.absent = nil
 	if err := w.scan(ctx); err != nil {
 		return nil, err
 	}
@@ -48,6 +50,7 @@ func (w *worker) scanAndPlan(ctx context.Context) ([]patchspec.Patch, error) {
 	plan, patches := choose(ctx)
 	slices.SortFunc(plan.Steps, func(a, b patchspec.Step) int { return strings.Compare(a.Name, b.Name) })
 	w.reportDependencies(plan.Steps)
+	w.planSnapshotGaps(plan, refreshErr)
 
 	// On a host with apt, an installation first repairs the packages that an earlier one left broken.
 	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
@@ -212,7 +215,7 @@ func (w *worker) appendFeasible(
 	var available []patchspec.Patch
 	for _, p := range candidates {
 		if why := pkgmanager.WhyAbsent(err, p.Target()); why != "" {
-			w.failures[p.Name] = why
+			w.failPatch(p.Name, why, err)
 		} else {
 			available = append(available, p)
 		}
@@ -224,7 +227,7 @@ func (w *worker) appendFeasible(
 	// While another process has locked the package manager, a smaller group would fail too.
 	if len(candidates) == 1 || pkgtool.IsLockError(err) {
 		for _, p := range candidates {
-			w.failures[p.Name] = err.Error()
+			w.failPatch(p.Name, err.Error(), err)
 		}
 		return accepted
 	}

@@ -1,12 +1,18 @@
 package patch
 
 // A snapshot is a frozen copy of package indexes and of some of their packages, so it can lack a
-// package that a host needs. This file detects that while an installation is planned, and recognizes
-// a run that failed for no other reason. viaPeers treats the snapshot as its only peer.
+// package or a repository that a host needs. This file detects such gaps while an installation is
+// planned. viaPeers treats the snapshot as its only peer.
+//
+// A gap does not fail the host, or it would stop a rollout whose other hosts can get their fixes too.
+// The host is checked as after any installation, and reports that it is not fully patched. A gap is
+// never among the plan's steps, so the leader does not take the host for a canary of that version.
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgmanager"
@@ -51,26 +57,30 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, dow
 	return nil
 }
 
-// failsOnlyForSnapshot reports whether an installation has carried out its plan without harm, and
-// fails only because the snapshot cannot supply a repository or a patch. Other hosts would then
-// fail in the same way, but would still get their other fixes.
-func (w *worker) failsOnlyForSnapshot() bool {
+// failPatch records that a patch cannot be installed. why is the part of err that concerns it.
+func (w *worker) failPatch(name, why string, err error) {
+	w.failures[name] = why
+	if _, absent := errors.AsType[pkgmanager.AbsentError](err); absent {
+		w.absent = append(w.absent, name)
+	}
+}
+
+// planSnapshotGaps adds the snapshot's gaps to a new plan. refreshErr is the result of reading its indexes.
+func (w *worker) planSnapshotGaps(plan *patchspec.Plan, refreshErr error) {
+	if w.order.Snapshot == nil || len(w.order.Undo) > 0 {
+		return
+	}
+
+	plan.Uncarried = slices.Clone(w.absent)
+	if leftOut, ok := errors.AsType[*pkgmanager.LeftOutError](refreshErr); ok && !leftOut.Faulty {
+		plan.LeftOut = refreshErr.Error()
+	}
+}
+
+// unknownOnlyForSnapshotGap reports whether nothing is wrong with an installation, except that its
+// snapshot lacks a repository.
+func (w *worker) unknownOnlyForSnapshotGap() bool {
 	r := w.report
-	installsFromSnapshot := r.Operation == patchspec.Install && len(w.order.Undo) == 0 && w.order.Snapshot != nil
-	healthy := r.Error == "" && r.Drained == "" && len(r.Stopped) == 0
-	if !installsFromSnapshot || !healthy || r.Plan == nil {
-		return false
-	}
-
-	failed := r.Of(patchspec.Failed)
-	for _, p := range failed {
-		attempted := r.Plan.Changes(p.Name)
-		if attempted || p.Damage != patchspec.Undamaged {
-			return false
-		}
-	}
-
-	// A repository that the snapshot lacks makes the host's state unknown, which fails some orders.
-	failsAsUnknown := r.Unknown != "" && w.needsEvidence()
-	return failsAsUnknown || len(failed) > 0
+	lacksRepository := r.Plan != nil && r.Plan.LeftOut != ""
+	return r.Operation == patchspec.Install && lacksRepository && r.Problem() == "" && r.Snapshot.Expired(now()) == ""
 }

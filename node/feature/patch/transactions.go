@@ -160,11 +160,14 @@ func (w *worker) applyFailures() {
 		if why == "" || !outstanding {
 			continue
 		}
+		p.Reason = why
+		if w.report.Plan.IsUncarried(p.Name) {
+			continue // it was never attempted
+		}
 
 		w.report.Counts[p.State]--
 		w.report.Counts[patchspec.Failed]++
 		p.State = patchspec.Failed
-		p.Reason = why
 	}
 	w.report.Sort()
 }

@@ -60,6 +60,7 @@ type worker struct {
 	pinned   *pkgmanager.Ensurer // matches packages with Order.Pins; nil if there are none
 	due      time.Time           // see Saved.Due
 	failures map[string]string   // why a package could not be installed
+	absent   []string            // the failures for which a package could not be obtained
 
 	like   *patchspec.Reference // nil without Order.Like
 	unlike error                // why Order.Like does not apply to this host

@@ -33,8 +33,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		// error below, so that a failing source does not take the host out of service.
 		w.updateTroubleState(ctx)
 	}
-	failsForSnapshot := w.failsOnlyForSnapshot() // before an unknown result becomes the error
-	if failure == nil && w.needsEvidence() {
+	if failure == nil && w.needsEvidence() && !w.unknownOnlyForSnapshotGap() {
 		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
 	if !w.order.Preview {
@@ -48,11 +47,6 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		if c.Command == w.order.Command {
 			r.Changes = append(r.Changes, c)
 		}
-	}
-
-	// This advice is for the run, so it is not saved with the host's status either.
-	if failsForSnapshot {
-		w.note("the available fixes are installed; to let a rollout or window continue past such hosts, use --canary 0 --max-errors 100%%")
 	}
 }
 

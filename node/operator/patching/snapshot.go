@@ -2,6 +2,7 @@ package patching
 
 import (
 	"context"
+	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -42,4 +43,12 @@ func (set *Set) checkSnapshot(ctx context.Context, api *client.Client, operation
 	}
 	return fleet.Errorf(fleet.Conflict, "%s would ignore the default snapshot, and install from the repositories", fleet.FewOf(tooOld)).
 		WithHint("upgrade the agent (fleet upgrade --help), or leave those hosts out with --exclude")
+}
+
+// HasSnapshotGaps reports whether an installation has left a host not fully patched, because its
+// snapshot lacks a repository or a patch. Such a host does not stop a rollout, so it has not failed.
+func (set *Set) HasSnapshotGaps() bool {
+	return slices.ContainsFunc(set.Sorted(), func(h *Host) bool {
+		return h.Status == fleet.Success.Details() && fleet.ParsePatchRemark(h.Reason).HasSnapshotGap()
+	})
 }

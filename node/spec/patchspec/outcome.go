@@ -70,7 +70,10 @@ func (r *Report) Remark(undo bool) fleet.PatchRemark {
 	remark := fleet.PatchRemark{Canary: r.Canary, Rebooted: r.Rebooted, Unmatched: r.Unmatched}
 
 	var left []string
-	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.Selected })
+	if gap := r.snapshotGap(); gap != "" { // HasSnapshotGap finds it only at the start
+		left = append(left, fleet.ReasonSnapshotGap+gap)
+	}
+	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.Selected || r.Plan.IsUncarried(p.Name) })
 	if len(missing) > 0 && !undo {
 		why := cmp.Or(missing[0].Reason, "not installed")
 		left = append(left, fmt.Sprintf("%s is missing (%s)%s", missing[0].Name, why, andMore(len(missing)-1)))
@@ -87,4 +90,25 @@ func (r *Report) Remark(undo bool) fleet.PatchRemark {
 
 	remark.Left = strings.Join(left, ", ")
 	return remark
+}
+
+// snapshotGap describes what the host's snapshot could not supply, or returns "".
+func (r *Report) snapshotGap() string {
+	if r.Plan == nil {
+		return ""
+	}
+
+	var gaps []string
+	if r.Plan.LeftOut != "" {
+		gaps = append(gaps, r.Plan.LeftOut)
+	}
+	for _, p := range r.Of(Missing) {
+		if r.Plan.IsUncarried(p.Name) {
+			gaps = append(gaps, p.Reason)
+		}
+	}
+	if len(gaps) == 0 {
+		return ""
+	}
+	return gaps[0] + andMore(len(gaps)-1)
 }

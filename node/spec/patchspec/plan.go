@@ -15,6 +15,10 @@ type Plan struct {
 	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
 	Added  []Step   `json:"Added,omitempty"`  // new dependencies that an undo leaves installed
 
+	// These are the gaps of the host's snapshot. They leave the host not fully patched, but do not fail it.
+	Uncarried []string `json:"Uncarried,omitempty"` // the patches of Fails that need a package that it lacks
+	LeftOut   string   `json:"LeftOut,omitempty"`   // the repositories that it cannot supply, and why
+
 	// Irreversible has the steps that a later undo could not revert, and why. Only a scan sets it.
 	Irreversible []Step `json:"Irreversible,omitempty"`
 
@@ -25,6 +29,9 @@ type Plan struct {
 	// scan whose plan no client shows.
 	Size *PlanSize `json:"Size,omitempty"`
 }
+
+// IsUncarried reports whether a patch is left out because the snapshot lacks a package. p may be nil.
+func (p *Plan) IsUncarried(name string) bool { return p != nil && slices.Contains(p.Uncarried, name) }
 
 // PlanSize estimates the disk space of a plan, in bytes.
 type PlanSize struct {

@@ -19,6 +19,10 @@ import (
 type LeftOutError struct {
 	absent   []string // the names of the repositories that the snapshot lacks
 	rejected []string // a message for each of the others
+
+	// Faulty is set if a repository is unreadable or invalid. Otherwise, each is only absent, or signed
+	// with a key that the host lacks.
+	Faulty bool
 }
 
 func (e *LeftOutError) Error() string {
@@ -36,6 +40,9 @@ func (e *LeftOutError) add(reason error) {
 	if absent, ok := errors.AsType[notInSnapshotError](reason); ok {
 		e.absent = textlist.Union(e.absent, []string{absent.repository})
 		return
+	}
+	if _, lacksKey := errors.AsType[*KeyError](reason); !lacksKey {
+		e.Faulty = true
 	}
 	e.rejected = textlist.Union(e.rejected, []string{reason.Error()})
 }
