@@ -78,16 +78,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	}
 	w.manager = v
 
-	return v.removePackages, nil
-}
-
-// removePackages deletes the packages that were received.
-func (v *viaPeers) removePackages() {
-	for _, paths := range v.stored {
-		for _, path := range paths {
-			_ = os.Remove(path) //nolint:errcheck // the next refresh removes the whole view
-		}
-	}
+	return v.shrinkView, nil
 }
 
 // origin returns the words with which a message names a peer, or the snapshot.
