@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -29,6 +30,7 @@ func bundleImportCommand(env *cmdenv.Env) *cli.Command {
 		opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"),
 		opt.Label.Define("move the snapshot label `LABEL` to it; comma-separated"),
 		cmdenv.Opt.DryRun.Define("verify and show what is new, but store nothing"),
+		cmdenv.Opt.Yes.Define("do not ask before moving a label to another fleet's bundle", "y"),
 	}
 
 	return env.Leaf(&cli.Command{
@@ -107,7 +109,7 @@ type importResult struct {
 // importSnapshot imports a bundle's packages, moves the labels, and imports any advisories. If only
 // the advisories fail, it prints the result before it returns their error.
 func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
-	im, result, err := importPackages(c, api, o)
+	im, result, err := importPackages(env, c, api, o)
 	if err != nil {
 		endProgress()
 		if im != nil {
@@ -147,7 +149,7 @@ func addAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client,
 
 // importPackages checks a bundle and, unless this is a dry run, stores and labels its snapshot.
 // Along with an error, it may return the import for its notes.
-func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (*bundles.Import, *importResult, error) {
+func importPackages(env *cmdenv.Env, c *cli.Context, api *client.Client, o snapshots.Options) (*bundles.Import, *importResult, error) {
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	if err != nil {
 		return im, nil, err
@@ -162,6 +164,9 @@ func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (*b
 		return im, result, nil
 	}
 
+	if err := confirmLabels(env, c, im, labels); err != nil {
+		return im, nil, err
+	}
 	result.Changed, err = im.Run(c.Context)
 	if err != nil {
 		return im, nil, err
@@ -172,6 +177,18 @@ func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (*b
 	}
 	result.Snapshot = im.View // now with its copies and labels
 	return im, result, nil
+}
+
+// confirmLabels asks at a terminal before labels move to another fleet's bundle. A script gets only the warning.
+func confirmLabels(env *cmdenv.Env, c *cli.Context, im *bundles.Import, labels []string) error {
+	if !im.ForOtherFleet || len(labels) == 0 || !env.InTTY {
+		return nil
+	}
+
+	im.Progress("") // clear the progress line before the warnings
+	warn(env, im.Notes)
+	im.Notes = nil // so that they are not printed again after the import
+	return env.ConfirmUnlessYes(c, "Move "+strings.Join(labels, ", ")+" to it?")
 }
 
 // maxNew is how many new packages an import lists, unless it is a dry run.

@@ -54,7 +54,7 @@ type Manifest struct {
 	Created time.Time `json:"Created"`
 	Skip    []string  `json:"Skip,omitempty"` // see snapshot.Snapshot
 
-	Room  string   `json:"Room,omitempty"` // the fleet that evidence is from
+	Room  string   `json:"Room,omitempty"` // the fleet that wrote the evidence, or the bundle's request
 	Fleet fleet.ID `json:"Fleet,omitempty"`
 	Notes []string `json:"Notes,omitempty"` // what the bundle or evidence may lack
 

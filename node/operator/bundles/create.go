@@ -82,6 +82,7 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 	manifest := Manifest{Kind: KindBundle, Created: o.Now, Skip: o.Skip, Files: []Item{}}
 	f = &Folder{Dir: dir, Manifest: manifest}
 	if request != nil {
+		f.Room, f.Fleet = request.Room, request.Fleet
 		if notes, err = f.addPackages(ctx, request, &o); err != nil {
 			return nil, notes, err
 		}

@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -74,6 +75,9 @@ type Import struct {
 	Bundle *Folder
 	New    []string // the packages that no earlier snapshot has, as "name.arch version"
 
+	// ForOtherFleet is set if the bundle answers another fleet's request. Notes has the warning.
+	ForOtherFleet bool
+
 	manifest *fileset.Manifest
 	unlisted []Item // the files that the bundle omits, and that no snapshot of the fleet lists
 }
@@ -115,6 +119,8 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	if err := im.Describe(digest, im.manifest.Size(), f.Created, f.Skip, origin); err != nil {
 		return nil, err
 	}
+
+	im.noteOtherFleet(api.Fleet()) // before the next check, whose failure it explains
 
 	// The fleet must already have the files that the bundle omits, and space for the others.
 	// A fleet that was restored from a backup may still have the files of snapshots that it no longer
@@ -177,6 +183,17 @@ func (im *Import) compareFiles(held map[fileset.File]string) {
 		} else if name, isPackage := strings.CutPrefix(item.Name, exportspec.PackagePrefix); isPackage {
 			im.New = append(im.New, name)
 		}
+	}
+}
+
+// noteOtherFleet warns if the bundle was made for a fleet other than own. That is no error, because one
+// disk can serve several rooms. A request or bundle from before release 0.6.0 names no fleet.
+func (im *Import) noteOtherFleet(own fleet.ID) {
+	f := im.Bundle
+	im.ForOtherFleet = f.Fleet != "" && f.Fleet != own
+	if im.ForOtherFleet {
+		im.Notes = append(im.Notes, fmt.Sprintf("this bundle was made for another fleet, %.64s (%.8s), "+
+			"so it may lack the updates of this fleet's hosts; check that this is the right disk", f.Room, f.Fleet))
 	}
 }
 

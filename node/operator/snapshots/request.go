@@ -46,6 +46,7 @@ func Permission() (policy.Request, error) {
 // stored files.
 func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, now time.Time) (*Collected, error) {
 	c := &Collected{Request: exportspec.NewRequest(now)}
+	c.Room, c.Fleet = api.FleetName(), api.Fleet()
 	if err := c.addDefinitions(ctx, api); err != nil {
 		return nil, err
 	}

@@ -30,7 +30,9 @@ const requestFormat = "fleet bundle request 1"
 type Request struct {
 	Format    string            `json:"Format"`
 	Created   time.Time         `json:"Created"`
-	Signers   []string          `json:"Signers"` // the keys whose bundles the room imports
+	Room      string            `json:"Room,omitempty"`  // the name of the fleet; absent before release 0.6.0
+	Fleet     fleet.ID          `json:"Fleet,omitempty"` // likewise its ID
+	Signers   []string          `json:"Signers"`         // the keys whose bundles the room imports
 	Systems   []*HostSystem     `json:"Systems"`
 	Baselines []json.RawMessage `json:"Baselines,omitempty"` // besides the predefined ones
 	Have      []Held            `json:"Have,omitempty"`
