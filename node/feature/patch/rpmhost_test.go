@@ -32,7 +32,7 @@ type rpmHost struct {
 
 // newRPMHost builds packages from lines of "PLACES NAME VERSION[; TAG]...". A place is a
 // repository, "host" (installed) or "pruned" (only in the advisories of updates). A tag is
-// a line of the spec file, "native", "post LUA", "preun LUA", or "fix SEVERITY CVE".
+// a line of the spec file, "native", "post LUA", "preun LUA", "SCRIPTLET sh COMMAND", or "fix SEVERITY CVE".
 func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	t.Helper()
 	h, tool := &rpmHost{suse: osRelease == suseLinux}, "dnf"
@@ -72,6 +72,8 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 		for _, tag := range tags[1:] {
 			if rest, ok := strings.CutPrefix(tag, "fix "); ok {
 				fixed = strings.Fields(rest)
+			} else if name, script, ok := strings.Cut(tag, " sh "); ok {
+				post = "%" + name + " -n " + p.Name + "\n" + script + "\n"
 			} else if lua, ok := strings.CutPrefix(tag, "post "); ok {
 				post = "%post -n " + p.Name + " -p <lua>\n" + lua + "\n"
 			} else if lua, ok := strings.CutPrefix(tag, "preun "); ok {

@@ -37,8 +37,8 @@ func (s *Saved) markUnfinished(packages []patchspec.Package) {
 }
 
 // recordUnfinished records in Saved.Unfinished each package that the open run installed and for which
-// match returns true.
-func (w *worker) recordUnfinished(ctx context.Context, reason string, match func(patchspec.Target) bool) {
+// match returns true. output is that of the transaction, or "".
+func (w *worker) recordUnfinished(ctx context.Context, reason, output string, match func(patchspec.Target) bool) {
 	open := w.saved.Open
 	if open == nil || open.Before == nil {
 		return
@@ -57,14 +57,15 @@ func (w *worker) recordUnfinished(ctx context.Context, reason string, match func
 	for _, p := range packages {
 		_, old := slices.BinarySearch(open.Before, p.Line())
 		if !old && match(p.Target) {
-			w.saved.Unfinished[p.Line()] = unfinished{Installed: p.InstalledTime, Reason: reason}
+			w.saved.Unfinished[p.Line()] = unfinished{Installed: p.InstalledTime, Reason: withScriptMessage(reason, p.ID(), output)}
 		}
 	}
 }
 
 // recordAllUnfinished marks as unfinished all packages that the open run has installed and not yet recorded.
 func (w *worker) recordAllUnfinished(ctx context.Context) {
-	w.recordUnfinished(ctx, "the transaction was interrupted, so its scripts may not have run", func(patchspec.Target) bool { return true })
+	const reason = "the transaction was interrupted, so its scripts may not have run"
+	w.recordUnfinished(ctx, reason, "", func(patchspec.Target) bool { return true })
 }
 
 // transact runs a request and watches its output for failed scripts. Once it has started,
@@ -83,7 +84,7 @@ func (w *worker) transact(ctx context.Context, req pkgmanager.InstallRequest) er
 	reason := pkgtool.MentionFullDisk("its installation script failed", output)
 	for _, label := range pkgmanager.FailedScriptlets(output) {
 		hasLabel := func(t patchspec.Target) bool { return strings.HasPrefix(pkgmanager.RPMLabel(t), label) }
-		w.recordUnfinished(ctx, reason, hasLabel)
+		w.recordUnfinished(ctx, reason, output, hasLabel)
 	}
 	return err
 }

@@ -18,7 +18,8 @@ func TestRPMFailedScript(t *testing.T) {
 			updates web 2-1; fix Low CVE-2020-2`)
 		h.write(pkgmanager.RebootRequired, "")
 		r, restart := h.run(Order{Operation: patchspec.Install, Reboot: true, Restarts: true}, anySecurity)
-		same(t, "problem", r.Problem(), "my-app.noarch: its installation script failed; reinstall the package")
+		wantPart(t, r.Problem(), "my-app.noarch: its installation script failed (its output: ")
+		wantPart(t, r.Problem(), "no); reinstall the package")
 		if restart || len(r.Changes) != 2 || r.Changes[0].Result() != "Failed" || r.Changes[1].Result() != "Success" {
 			t.Errorf("reboot %v, record %+v", restart, r.Changes)
 		}

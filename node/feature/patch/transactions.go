@@ -41,6 +41,8 @@ type installAttempt struct {
 	installErr error // from resolving or running the transaction
 	repairErr  error // from repairing the package database after installErr
 
+	output string // of the transaction
+
 	packages []patchspec.Package // what is installed afterward
 	listErr  error               // from listing packages
 }
@@ -49,7 +51,10 @@ type installAttempt struct {
 // after an error, because a failed transaction can still have installed some patches.
 func (w *worker) attemptInstall(ctx context.Context, patches []patchspec.Patch) *installAttempt {
 	attempt := new(installAttempt)
-	attempt.resolved, attempt.installErr = w.installTogether(ctx, patches)
+	attempt.output, attempt.installErr = w.tools.Capture(func() (err error) {
+		attempt.resolved, err = w.installTogether(ctx, patches)
+		return err
+	})
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -80,7 +85,7 @@ func (w *worker) updateFailures(patches []patchspec.Patch, attempt *installAttem
 		case unresolvable && w.failures[p.Name] != "":
 			// It needs the other patches, so keep the reason why they failed together.
 		case attempt.installErr != nil:
-			w.failures[p.Name] = packageError(p.Name, attempt.installErr, attempt.repairErr)
+			w.failures[p.Name] = attempt.explain(p.Name)
 		case attempt.listErr != nil:
 			w.failures[p.Name] = "cannot verify the installation: " + attempt.listErr.Error()
 		default:
@@ -89,7 +94,7 @@ func (w *worker) updateFailures(patches []patchspec.Patch, attempt *installAttem
 	}
 
 	if attempt.installErr != nil {
-		w.explainBrokenDependencies(attempt.packages, attempt.installErr, attempt.repairErr)
+		w.explainBrokenDependencies(attempt)
 	}
 }
 

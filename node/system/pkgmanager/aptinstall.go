@@ -190,11 +190,12 @@ func (a *apt) Fetch(ctx context.Context, req InstallRequest) error {
 	return a.runInstall(ctx, req, a.Do, "-d")
 }
 
+// Install keeps the order of dpkg's output, from which ScriptMessage tells whose script printed a line.
 func (a *apt) Install(ctx context.Context, req InstallRequest) error {
-	err := a.runInstall(ctx, req, a.Once)
+	err := a.runInstall(ctx, req, a.InOrder().Once)
 	if pkgtool.FailedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
 		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
-		err = a.runInstall(ctx, req, a.Once)
+		err = a.runInstall(ctx, req, a.InOrder().Once)
 	}
 	a.rememberKill(err)
 	return err
@@ -263,7 +264,7 @@ func (a *apt) installIfAllowed(ctx context.Context, req InstallRequest, allow fu
 	if err != nil {
 		return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
 	}
-	return a.runInstall(ctx, req, a.Do, option)
+	return a.runInstall(ctx, req, a.InOrder().Do, option)
 }
 
 // dpkgConfigure configures the packages that follow it, and keeps edited configuration files.
@@ -271,5 +272,5 @@ var dpkgConfigure = []string{"dpkg", "--force-confdef", "--force-confold", "--co
 
 // configure configures every package that needs it.
 func (a *apt) configure(ctx context.Context) error {
-	return a.Do(ctx, slices.Concat(dpkgConfigure, []string{"-a"})...)
+	return a.InOrder().Do(ctx, slices.Concat(dpkgConfigure, []string{"-a"})...)
 }

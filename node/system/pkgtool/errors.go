@@ -47,7 +47,26 @@ var dnfProgress = lazyregexp.New(`% \|.*\| +\S+s$|^-+$|` +
 // ErrorSummary extracts the error lines from a program's stderr, or all lines if none is
 // marked as an error.
 func ErrorSummary(text string) string {
-	var errs, all []string
+	errs, all := errorLines(text)
+	if len(errs) == 0 {
+		errs = all
+	}
+	return summarize(errs)
+}
+
+// outputSummary is ErrorSummary for a text that includes stdout. That is mostly progress, so if no line
+// is marked as an error, only the last ones count.
+func outputSummary(text string) string {
+	const lastLines = 4
+	errs, all := errorLines(text)
+	if len(errs) == 0 {
+		errs = all[max(0, len(all)-lastLines):]
+	}
+	return summarize(errs)
+}
+
+// errorLines returns the lines that are marked as errors, and all lines that have content.
+func errorLines(text string) (errs, all []string) {
 	isCause := false // dpkg prints the cause of a package error on the next line
 	for line := range strings.Lines(text) {
 		// The explanation of apt's solver continues on indented lines.
@@ -72,14 +91,15 @@ func ErrorSummary(text string) string {
 		}
 		isCause = strings.HasPrefix(line, "dpkg: error processing ")
 	}
+	return errs, all
+}
 
-	if len(errs) == 0 {
-		errs = all
-	}
+// summarize joins error lines into one of limited length.
+func summarize(errs []string) string {
 	if len(errs) > 0 && errs[0] == "Traceback (most recent call last):" {
 		errs = errs[len(errs)-1:] // Python ends with the error, which the stack would crowd out
 	}
-	text = strings.Join(slices.Compact(errs), "; ")
+	text := strings.Join(slices.Compact(errs), "; ")
 	if len(text) > maxSummary {
 		text = strings.ToValidUTF8(text[:maxSummary], "") + "..."
 	}

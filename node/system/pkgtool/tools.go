@@ -30,6 +30,16 @@ type Tools struct {
 	WorkDir string
 	Windows *WindowsHost // nil on other systems
 	MacOS   bool         // the host is a Mac
+
+	oneStream bool // see InOrder
+}
+
+// InOrder returns tools whose programs write stdout and stderr to one pipe, so that Log gets their lines
+// in the order of printing. It is only for Do and Once, and requires /bin/sh.
+func (t *Tools) InOrder() *Tools {
+	ordered := *t
+	ordered.oneStream = true
+	return &ordered
 }
 
 // SnapshotScope is the date and the repositories that a snapshot covers.
@@ -149,6 +159,9 @@ func (t *Tools) runAndCapture(ctx context.Context, limit int, log io.Writer, arg
 		Dir:         t.WorkDir,
 		KeepReading: true, // a package's script can start a daemon without redirecting its output
 	}
+	if t.oneStream {
+		spec.Args = slices.Concat([]string{"/bin/sh", "-c", `exec "$@" >&2`, "sh"}, spec.Args)
+	}
 	out, errs, exit, err := process.Output(ctx, spec, process.Capture{Stdout: limit, Stderr: 16 * maxError, StderrTail: true})
 
 	what := filepath.Base(program)
@@ -159,8 +172,11 @@ func (t *Tools) runAndCapture(ctx context.Context, limit int, log io.Writer, arg
 		err = fmt.Errorf("%s: %w", what, context.Cause(ctx))
 	case exit.Code != 0:
 		tail := errs.String()[max(0, len(errs.Bytes)-maxError):]
-		message := MentionFullDisk(ErrorSummary(tail), errs.String())
-		err = &ExitError{what: what, Message: message, Code: exit.Code}
+		summary := ErrorSummary(tail)
+		if t.oneStream {
+			summary = outputSummary(errs.String())
+		}
+		err = &ExitError{what: what, Message: MentionFullDisk(summary, errs.String()), Code: exit.Code}
 	case limit > 0 && out.Truncated:
 		err = fmt.Errorf("%s: output exceeds the size limit", what)
 	case exit.Output != nil:
