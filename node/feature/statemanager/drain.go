@@ -14,6 +14,7 @@ package statemanager
 //  4. The host stores a drain in the association's record, and runs the before script.
 //  5. The runner applies the document.
 //  6. The after script runs, whatever has happened since step 4. Then the health script must pass.
+//  7. If it does not, the host may be drained again (drainagain.go).
 //
 // The drain stays in the record until all of that has succeeded, and keeps the other members of the
 // cluster waiting. A later run that finds nothing to change therefore still repeats step 6.
@@ -87,7 +88,13 @@ func (h *hookedRun) Before(ctx context.Context) error {
 	}
 
 	// The drain must be durable first, or a crash could leave the host out of service unnoticed.
-	begun := drain{Run: h.run.CommandId, After: h.hooks.After, Drained: earlier.Drained || h.hooks.Drains()}
+	begun := drain{
+		Run:          h.run.CommandId,
+		After:        h.hooks.After,
+		Drained:      earlier.Drained || h.hooks.Drains(),
+		WasHealthy:   shouldBeHealthy,
+		DrainedAgain: earlier.DrainedAgain,
+	}
 	if err := k.storeDrain(h.name, begun); err != nil {
 		undoErr := k.storeDrain(h.name, earlier) // the change will not start
 		return errors.Join(err, undoErr)
@@ -157,9 +164,12 @@ func (h *hookedRun) restore(ctx context.Context, d drain, problem string) (left 
 		return drain{}, nil
 	}
 
+	if d.DrainedAgain && problem != "" {
+		return drainedAgain(problem), nil // the run has failed, so it cannot have repaired the host
+	}
 	if d.Drained {
 		if err := h.undrain(ctx, problem); err != nil {
-			stillDrained := drain{Drained: true, Failure: cmp.Or(problem, err.Error())}
+			stillDrained := drain{Drained: true, DrainedAgain: d.DrainedAgain, Failure: cmp.Or(problem, err.Error())}
 			return stillDrained, fmt.Errorf("%s%w", fleet.ReasonDrained, err)
 		}
 	}
@@ -169,6 +179,9 @@ func (h *hookedRun) restore(ctx context.Context, d drain, problem string) (left 
 
 	if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, healthAfterTime); err != nil {
 		err = fmt.Errorf("the health check failed after the change: %w", err)
+		if h.mayDrainAgain(d) && ctx.Err() == nil { // an interrupted check says nothing about the host
+			return h.drainAgain(ctx, err)
+		}
 		return drain{Failure: err.Error()}, err
 	}
 	return drain{}, nil

@@ -230,3 +230,58 @@ func TestRunsAgainWhenListedHostsChange(t *testing.T) {
 		w.expectStarted("with another host", "1")
 	})
 }
+
+// rollOutChange rolls out a version that changes the host, and whose health script is healthAfter once it has.
+func (w *world) rollOutChange(healthAfter string) error {
+	mark := association.Mark{Name: "app", Version: 2}
+	command := &ticket.Ticket{Command: fleet.CommandID(fleet.RandomID()), Created: time.Now().UnixNano()}
+	rollout := w.Rollout(w.t.Context(), command, mark.Values(), map[string][]string{document.Hooks: workingHooks.Values()})
+	testcheck.NoError(w.t, rollout.Hooks.Before(w.t.Context()))
+
+	rollout.Hooks.(*hookedRun).hooks.Health = healthAfter
+	outcome := runcmd.Outcome{State: fleet.Success}
+	err := rollout.Hooks.After(w.t.Context(), outcome)
+	if err != nil {
+		outcome = runcmd.Outcome{State: fleet.Failed, Reason: err.Error()}
+	}
+	rollout.Done(outcome)
+
+	time.Sleep(time.Minute) // the host goes back to the assigned version
+	return err
+}
+
+var failingHealth = association.Hooks{Before: "ok", After: "ok", Health: "fail"}
+
+// A rollout makes a healthy host unhealthy. The host is drained again, and stays so until a run finds it healthy.
+func TestRolloutDrainsUnhealthyHostAgain(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.assign(w.hooked("app", "1 in sync", failingHealth))
+		w.expectStarted("nothing to change")
+
+		if err := w.rollOutChange("fail"); err == nil || !strings.Contains(err.Error(), "health check failed after") {
+			t.Errorf("the rollout returned %v, want a failed health check", err)
+		}
+		w.expectStarted("the rollout, and going back without a recovery",
+			"health", "before", "after", "health", "before", "after", "health", "before")
+		w.expectDrain(fleet.SyncFailed, "still drained", "held")
+
+		w.stop()
+		w.start()
+		w.assign(w.hooked("app", "3", workingHooks))
+		w.expectStarted("a version that repairs the host", "before", "3", "after", "health")
+		w.expectDrain(fleet.SyncInSync, "", "free")
+	})
+}
+
+// Scheduled runs can fail on all hosts at once, as when their database is down. They leave the hosts in service.
+func TestScheduledRunDoesNotDrainAgain(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.assign(w.hooked("app", "1", workingHooks))
+		w.expectStarted("a healthy host", "before", "1", "after", "health")
+
+		w.assign(w.hooked("app", "2", failingHealth))
+		w.expectStarted("a correction of drift", "before", "2", "after", "health")
+		w.assign(w.hooked("app", "3 in sync", failingHealth))
+		w.expectStarted("the next run", "health")
+	})
+}

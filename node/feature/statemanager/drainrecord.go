@@ -38,6 +38,10 @@ type drain struct {
 	// Unhealthy means that the health script refused a change. The host then cannot be in sync until
 	// the script passes. Unlike Failure, it does not exempt the next change from that script.
 	Unhealthy bool `msgpack:"u,omitempty"`
+
+	// These allow a failed health script to drain the host again; see drainagain.go.
+	WasHealthy   bool `msgpack:"h,omitempty"` // the script passed just before the change in progress
+	DrainedAgain bool `msgpack:"g,omitempty"` // it has drained the host, and has not passed since
 }
 
 func (d *drain) inProgress() bool { return d != nil && d.Run != "" }
@@ -147,7 +151,9 @@ func (rec *Reconciler) finishAbandoned(ctx context.Context) {
 // finishInterrupted runs the after script of d, and records the change as failed.
 func (rec *Reconciler) finishInterrupted(ctx context.Context, name string, d drain) {
 	failed := drain{Failure: "the change was interrupted"}
-	if err := rec.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
+	if d.DrainedAgain {
+		failed = drainedAgain(failed.Failure) // only a run that checks its health may return the host to service
+	} else if err := rec.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
 		rec.log.Warn("the --after script of an interrupted change failed", "association", name, "err", err)
 		failed.Drained = true
 	}

@@ -31,6 +31,9 @@ const (
 	HealthRetry = 3 * time.Second
 )
 
+// ResultFailed is the variable with which a before script drains a host again after a failed health check.
+const ResultFailed = "FLEET_PATCH_RESULT=Failed"
+
 // Runner runs one script at a time, as the current user.
 type Runner struct {
 	Tools *pkgtool.Tools
