@@ -44,6 +44,13 @@ const HardeningScan, ActionHardeningScan = "Fleet-HardeningScan", "fleet:hardeni
 // Reboot is the document of "fleet reboot". It has only script steps, so older agents can run it.
 const Reboot = "Fleet-Reboot"
 
+// The document and action of "fleet reboot" with drain or health scripts. It is not a version of Reboot,
+// because a role that allows Reboot must not allow scripts.
+const DrainAndReboot, ActionDrainAndReboot = "Fleet-DrainAndReboot", "fleet:drainAndReboot"
+
+// Reboots reports whether a name is one of the documents of "fleet reboot".
+func Reboots(name string) bool { return name == Reboot || name == DrainAndReboot }
+
 // ActionConfigurePackage installs or uninstalls a software package.
 const ActionConfigurePackage = "aws:configurePackage"
 

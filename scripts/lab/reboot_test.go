@@ -59,6 +59,43 @@ func TestReboot(t *testing.T) {
 	}
 }
 
+// TestRebootWithScripts drains the members of a cluster for their reboots. One that is unhealthy afterward
+// stays drained, and holds the other back until a scan returns it to service.
+func TestRebootWithScripts(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t, lab.Options{Hosts: 3, Names: []string{"voter", "db1", "db2"}, Systemd: true})
+	voter, db1, db2 := l.Host("voter"), l.Host("db1"), l.Host("db2")
+	slow := lab.Input{Limit: 6 * time.Minute}
+
+	voter.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
+	voter.Fleet("activation", "create", "--limit", "2", "--label", "cluster=db", "--token-file", lab.Token).OK()
+	for _, h := range []*lab.Host{db1, db2} {
+		voter.CopyTo(h, lab.Token)
+		h.Fleet("join", "--token-file", lab.Token).OK()
+	}
+	voter.WriteFile("/root/drain.sh", "touch /etc/drained /run/same-boot\n")
+	voter.WriteFile("/root/undrain.sh", "rm /etc/drained\n")
+	voter.WriteFile("/root/health.sh", "test ! -e /etc/sick || test $FLEET_PATCH_PHASE = before\n")
+	reboot := func(hosts string) []string {
+		return []string{"fleet", "reboot", hosts, "--yes", "--deliver-within", "30s",
+			"--before", "/root/drain.sh", "--after", "/root/undrain.sh", "--health", "/root/health.sh"}
+	}
+
+	voter.RunIn(slow, reboot("db*")...).OK().Has(`(db\d: rebooted\n){2}`)
+	db1.Sh("test ! -e /etc/drained && test ! -e /run/same-boot").OK()
+
+	db1.Sh("touch /etc/sick").OK()
+	voter.RunIn(slow, reboot("db1")...).Want(2).Has(`health check failed after the reboot.*run fleet patch scan`)
+	db1.Sh("test -e /etc/drained").OK()
+	voter.RunIn(slow, reboot("db2")...).Want(2).Has(`waiting for db1: still drained`)
+	voter.Fleet("status").Has(`db1: still drained`)
+
+	db1.Sh("rm /etc/sick").OK()
+	voter.RunIn(slow, "fleet", "patch", "scan", "db1")
+	db1.Sh("test ! -e /etc/drained").OK()
+	voter.RunIn(slow, reboot("db2")...).OK()
+}
+
 // TestRebootHeldBack checks the explanations for a voter that must wait for another.
 func TestRebootHeldBack(t *testing.T) {
 	t.Parallel()

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -29,12 +30,16 @@ Hosts with the same "cluster" label reboot one at a time, and not while another 
 being patched. Voters go last, one at a time, and only while all others are online.
 Each host first gives its running commands ten minutes to finish.
 
+--before, --after and --health work as in "fleet patch install". A host that stays
+drained holds its cluster back until you repair it and run "fleet patch scan HOST".
+
 The reboots continue if the client exits, or if this machine is one of the hosts.
 Follow them with "fleet command attach", or stop them with "fleet command cancel".
 
 Examples:
   fleet reboot web1
   fleet reboot --label role=web --concurrency 1
+  fleet reboot --label cluster=web --before drain.sh --after undrain.sh --health health.sh
   fleet reboot --all --exclude db1 --dry-run
 
 Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
@@ -45,6 +50,9 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 			remoterun.Opt.Concurrency.Define("reboot at most `N` or N% of the hosts at a time (default " + run.RebootConcurrency + ")"),
 			remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
 		}, remoterun.RolloutFlags(), []cli.Flag{
+			patchflags.Opt.Before.Define("run the script `FILE` on each host before its reboot, to take it out of service"),
+			patchflags.Opt.After.Define("run the script `FILE` on each host afterward, even after a failure, to return it to service"),
+			patchflags.HealthFlag(),
 			cmdenv.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
 			remoterun.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),
 			opt.Comment.Define("`TEXT` to store with the command"),
@@ -105,7 +113,14 @@ func rebootToSend(c *cli.Context) (*run.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	return run.Reboot(timeout, options)
+
+	before, beforeErr := patchflags.ReadHook(c, patchflags.Opt.Before)
+	after, afterErr := patchflags.ReadHook(c, patchflags.Opt.After)
+	health, healthErr := patchflags.ReadHook(c, patchflags.Opt.Health)
+	if err := errors.Join(beforeErr, afterErr, healthErr); err != nil {
+		return nil, err
+	}
+	return run.Reboot(timeout, run.RebootScripts{Before: before, After: after, Health: health}, options)
 }
 
 func hostsToReboot(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {

@@ -43,12 +43,19 @@ func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
 	sentByVoters := fleet.IsDerivedID(string(id)) // for a window, association or runbook
 
 	switch {
-	case installs:
+	case installs || r.drainsAndReboots(content):
 		return claimOwns
 	case len(steps) > 0 || sentByVoters:
 		return claimYields
 	}
 	return claimNone
+}
+
+// drainsAndReboots reports whether a command is a reboot with scripts. That owns the host like an
+// installation, or an association's after script could return the host to service in the middle of it.
+func (r *Runner) drainsAndReboots(content []byte) bool {
+	doc, err := r.documents.parse(content)
+	return err == nil && slices.ContainsFunc(doc.Steps, func(s document.Step) bool { return s.Action == document.ActionDrainAndReboot })
 }
 
 // patchSteps returns the patch steps of a command, or nil if it does not parse.

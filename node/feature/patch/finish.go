@@ -22,14 +22,14 @@ import (
 // finishInstall returns the host to service, even if the run was canceled. cause is why the
 // installation failed, if it did; finishInstall joins its own error to it.
 func (w *worker) finishInstall(ctx context.Context, cause error) error {
-	if ctx.Err() != nil {
+	open := w.saved.Open
+	if ctx.Err() != nil && !open.Order.RebootOnly {
 		w.repairAfterCancel(ctx)
 	}
 
 	ctx, cancel := w.cleanupContext(ctx)
 	defer cancel()
 
-	open := w.saved.Open
 	w.record(ctx, open)
 	w.recordReboot(open)
 	w.report.Drained = ""
@@ -100,12 +100,14 @@ func (w *worker) cleanupContext(ctx context.Context) (context.Context, context.C
 
 // finishOpen completes an installation that another command left open.
 func (w *worker) finishOpen(ctx context.Context) error {
-	w.repairDatabase(ctx)
-	if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
-		w.note("%v", err)
+	open := w.saved.Open
+	if !open.Order.RebootOnly {
+		w.repairDatabase(ctx)
+		if err := w.scan(ctx); err != nil { // needed to record whether the host rebooted
+			w.note("%v", err)
+		}
 	}
 
-	open := w.saved.Open
 	if open.Failed {
 		return w.retryAfterScript(ctx, open)
 	}
@@ -132,7 +134,7 @@ func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
 	// clear the problem once the host is repaired.
 	down, err := w.servicesLeftDown(ctx, w.saved.recheckPeriod())
 	servicesUp := err == nil && len(down) == 0
-	packagesIntact := w.found != nil && w.report.Counts[patchspec.Failed] == 0
+	packagesIntact := open.Order.RebootOnly || (w.found != nil && w.report.Counts[patchspec.Failed] == 0)
 	if servicesUp && packagesIntact {
 		open.Problem = ""
 	}

@@ -61,6 +61,15 @@ func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 		return nil, cmp.Or(context.Cause(ctx), w.undoProblem())
 	}
 
+	open, err := w.openRun(ctx, patches)
+	if err != nil {
+		return nil, fmt.Errorf("nothing was installed: %w", err)
+	}
+	return open, nil
+}
+
+// openRun waits for the leader's permission to leave service, and stores the order as the open run.
+func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, error) {
 	afterFrom, err := w.inheritAfterScript()
 	if err != nil {
 		return nil, err
@@ -79,7 +88,7 @@ func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 	}
 	open.Watch, err = w.awaitPermit(ctx, drains)
 	if err != nil {
-		return nil, fmt.Errorf("nothing was installed: %w", err)
+		return nil, err
 	}
 	if err := w.rememberServices(ctx, open); err != nil {
 		return nil, err
@@ -98,7 +107,7 @@ func (w *worker) inheritAfterScript() (command string, _ error) {
 		return "", nil
 	}
 	if err := w.checkAfterScriptRetry(earlier); err != nil {
-		return "", fmt.Errorf("nothing was installed: an earlier --after script failed: %w", err)
+		return "", fmt.Errorf("an earlier --after script failed: %w", err)
 	}
 	w.order.After = earlier.Order.After
 	return earlier.afterCommand(), nil
@@ -107,7 +116,7 @@ func (w *worker) inheritAfterScript() (command string, _ error) {
 // checkAndRepair runs the health check that precedes an installation, and then finishes any
 // interrupted transaction.
 func (w *worker) checkAndRepair(ctx context.Context) error {
-	if err := w.checkHealth(ctx, hookscript.Before, 3*hookscript.HealthRetry); err != nil {
+	if err := w.checkHealth(ctx, hookscript.Before, healthBeforeTime); err != nil {
 		_, scanErr := w.scanAndPlan(ctx) // the status must show what stays missing
 		return errors.Join(err, scanErr)
 	}
@@ -252,16 +261,21 @@ func (w *worker) noteSkippedReboot() {
 	w.saved.LastNoReboot = now()
 }
 
-// verifyAndFinish watches the services, returns the host to service, and runs the health check.
+// verifyAndFinish ends an installation that has changed its packages, and rebooted if it had to.
 func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 	w.noteEndOfSupport() // after a reboot, the report no longer has the notes of scanAndPlan
 	w.applyFailures()
+	return w.returnToService(ctx, open, errors.Join(w.rebootProblem(open), w.undoProblem()))
+}
+
+// returnToService watches the services, runs the after script, and then the health check. problem is
+// what has already gone wrong, or nil.
+func (w *worker) returnToService(ctx context.Context, open *Run, problem error) error {
 	watch := open.watchPeriod()
 	stopped, watchErr := awaitServices(ctx, w.tools, open, watch)
 	w.report.Stopped = stopped
 
-	cause := errors.Join(watchErr, w.rebootProblem(open), w.undoProblem())
-	if err := w.finishInstall(ctx, cause); err != nil {
+	if err := w.finishInstall(ctx, errors.Join(watchErr, problem)); err != nil {
 		return err
 	}
 	if w.report.Problem() != "" {

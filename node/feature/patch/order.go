@@ -59,6 +59,10 @@ type Order struct {
 	// Withdrawn has the earlier commands whose saved scripts must not run, each with the reason.
 	Withdrawn map[string]string `json:"Withdrawn,omitempty"`
 
+	// RebootOnly makes an installation reboot the host without changing any package; see drainedreboot.go.
+	RebootOnly bool   `json:"RebootOnly,omitempty"`
+	Boot       string `json:"Boot,omitempty"` // with RebootOnly, the ID of the boot in which the worker starts
+
 	Timeout  time.Duration `json:"Timeout,omitempty"`
 	NoReboot string        `json:"NoReboot,omitempty"` // why the agent did not reboot when the worker asked for it
 }
@@ -67,6 +71,14 @@ const maxWatch = 600 // seconds, as in the document
 
 // mayReboot reports whether both the command and the agent allow a reboot.
 func (o *Order) mayReboot() bool { return o.Reboot && o.Restarts }
+
+// activity names what the order's scripts surround, for messages.
+func (o *Order) activity() string {
+	if o.RebootOnly {
+		return "reboot"
+	}
+	return "installation"
+}
 
 // baseline returns the first baseline in the order that applies to this host and its operating
 // system, or else SSM's predefined one.
@@ -135,6 +147,9 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		Undo:      in.list("undo"),
 		Hold:      in.list("hold"),
 		Release:   in.patterns("release"),
+	}
+	if s.Action == document.ActionDrainAndReboot {
+		o = Order{Operation: patchspec.Install, RebootOnly: true, Reboot: true, Before: o.Before, After: o.After, Health: o.Health}
 	}
 
 	for _, line := range o.Hold {

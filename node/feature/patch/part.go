@@ -76,6 +76,7 @@ func (p *Part) Plugins() runcmd.Plugins {
 		patchspec.Action:                plugin{p},
 		definition.PatchActionV2:        plugin{p},
 		definition.PatchActionV3:        plugin{p},
+		document.ActionDrainAndReboot:   plugin{p},
 		document.ActionDescribePackages: runcmd.RootAction(p.describeStep),
 		document.ActionCreateSnapshot:   runcmd.RootAction(p.createSnapshot),
 	}

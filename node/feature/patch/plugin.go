@@ -51,7 +51,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	// Without a name, a Linux host may still have a default snapshot.
 	snapshotName, _ := t.Step.Inputs["snapshot"].(string)
 	mayUseSnapshot := runtime.GOOS == "linux" || snapshotName != ""
-	if len(o.Via) == 0 && mayUseSnapshot {
+	if len(o.Via) == 0 && mayUseSnapshot && !o.RebootOnly {
 		var stop func() error
 		o.Snapshot, stop, err = p.UseSnapshot(ctx, t, snapshotName)
 		if err != nil {
@@ -68,9 +68,11 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return failedOutcome(err)
 	}
-	o.Advised, err = p.adviceFor(ctx, t)
-	if err != nil {
-		return failedOutcome(err)
+	if !o.RebootOnly {
+		o.Advised, err = p.adviceFor(ctx, t)
+		if err != nil {
+			return failedOutcome(err)
+		}
 	}
 	o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command)
 	if err != nil {
@@ -123,6 +125,12 @@ func (p plugin) orderOf(t *runcmd.Task) (Order, error) {
 	o.Root = p.root
 	if p.Pins != nil {
 		o.Pins = p.Pins()
+	}
+	if o.RebootOnly {
+		o.Boot, err = process.BootID()
+		if err != nil {
+			return Order{}, err
+		}
 	}
 
 	// The runner cannot detect patch steps in downloaded documents, so check for a conflict here.

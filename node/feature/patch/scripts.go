@@ -11,6 +11,9 @@ import (
 
 // The operator's scripts around an installation.
 
+// healthBeforeTime is how long the health script may take to pass before the host leaves service.
+const healthBeforeTime = 3 * hookscript.HealthRetry
+
 func (w *worker) scriptRunner() hookscript.Runner {
 	return hookscript.Runner{Tools: w.tools, Dir: w.order.Dir}
 }
@@ -26,7 +29,7 @@ func (w *worker) checkHealth(ctx context.Context, when string, timeout time.Dura
 	if err := w.scriptRunner().AwaitHealth(ctx, strings.Join(w.order.Health, "\n"), when, timeout); err != nil {
 		w.saved.keepHealth(&w.order)
 		w.touched = true
-		return fmt.Errorf("the health check failed %s the installation: %w", when, err)
+		return fmt.Errorf("the health check failed %s the %s: %w", when, w.order.activity(), err)
 	}
 
 	w.saved.Health = nil

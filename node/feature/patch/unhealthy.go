@@ -18,7 +18,10 @@ import (
 	"fleet/node/system/hookscript"
 )
 
-const drainedAsUnhealthy = "the health check failed after the installation"
+// unhealthyReason describes a run that has Unhealthy set.
+func (r *Run) unhealthyReason() string {
+	return "the health check failed after the " + r.Order.activity()
+}
 
 // healthRetryTime is how long a later attempt leaves an unhealthy host in service. A load balancer needs
 // part of it to notice a healthy one.
@@ -50,7 +53,7 @@ func (w *worker) drainAgain(ctx context.Context, run *Run) error {
 	}
 
 	script := strings.Join(run.Order.Before, "\n")
-	if err := w.scriptRunner().Run(ctx, hookscript.Before, script, "FLEET_PATCH_RESULT=Failed"); err != nil {
+	if err := w.scriptRunner().Run(ctx, hookscript.Before, script, hookscript.ResultFailed); err != nil {
 		return fmt.Errorf("the host may still be in service, because the --before script failed: %w", err)
 	}
 	return nil
@@ -83,3 +86,5 @@ func (w *worker) retryUnhealthyRun(ctx context.Context, run *Run) error {
 	w.saved.Health = nil
 	return nil
 }
+
+const drainedAsUnhealthy = "the health check failed after the installation"

@@ -116,6 +116,9 @@ func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 
 // run executes the order. The caller holds the patch lock.
 func (w *worker) run(ctx context.Context) (restart bool, err error) {
+	if w.order.RebootOnly {
+		return w.drainAndReboot(ctx)
+	}
 	if w.tools.MacOS {
 		return false, w.runOnMacOS(ctx)
 	}
@@ -124,6 +127,11 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	if open := w.saved.Open; open != nil && open.Order.RebootOnly && w.order.Operation == patchspec.Finish {
+		w.order.RebootOnly = true // it has no baseline to scan with
+		return false, w.finishOpen(ctx)
+	}
+
 	system, err := w.openManager()
 	if err != nil {
 		return false, err

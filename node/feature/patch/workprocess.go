@@ -67,11 +67,14 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 		return exitRestart, nil
 	}
 
-	if o.JSON {
+	switch {
+	case o.RebootOnly:
+		writeRebootResult(stdout, r)
+	case o.JSON:
 		if err := json.NewEncoder(stdout).Encode(r); err != nil {
 			return 1, err
 		}
-	} else {
+	default:
 		r.Write(stdout)
 	}
 	return writeReason(dir, &o, r)
@@ -82,7 +85,7 @@ func writeReason(dir string, o *Order, r *patchspec.Report) (code int, err error
 	why := r.Problem()
 	if why != "" {
 		code = 1
-	} else if o.Operation == patchspec.Install {
+	} else if o.Operation == patchspec.Install && !o.RebootOnly {
 		why = r.Remark(len(o.Undo) > 0).String()
 	}
 

@@ -24,8 +24,13 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 	}
 
 	if open := w.saved.Open; open != nil && open.Unhealthy && w.afterErr == nil {
-		r.Drained = drainedAsUnhealthy
+		r.Drained = open.unhealthyReason()
 	}
+	if w.order.RebootOnly {
+		w.storeRebootResult(ctx)
+		return
+	}
+
 	w.noteFailedRepair()
 	w.reportServicesStillDown(ctx)
 	if !w.order.Preview {

@@ -39,6 +39,8 @@ func (g *Gate) effectOf(v state.View, c *fleet.Command) effect {
 		if slices.Contains(engine.Parameter(c, "Operation"), fleet.PatchInstall) {
 			return installsPatches
 		}
+	case c.DocumentName == document.DrainAndReboot:
+		return installsPatches // its hosts run it as an installation without packages
 	case c.DocumentName == "AWS-RunDocument":
 		// Its parameters select the steps, so it must be parsed.
 	case definition.BuiltIn(c.DocumentName):

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -126,7 +127,7 @@ func (m *monitor) collectConditions(ctx context.Context, v state.View) (notes []
 	}
 
 	for _, c := range v.OpenCommands() {
-		if isRebootCommand(c) {
+		if c.DocumentName == document.Reboot { // a reboot with scripts is followed like an installation
 			notes = append(notes, m.rebootDelays(ctx, v, c, waits)...)
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func isRebootCommand(c *fleet.Command) bool { return c != nil && c.DocumentName == document.Reboot }
+func isRebootCommand(c *fleet.Command) bool { return c != nil && document.Reboots(c.DocumentName) }
 
 // disrupts reports whether a command takes its hosts out of service.
 func (g *Gate) disrupts(v state.View, c *fleet.Command) bool {

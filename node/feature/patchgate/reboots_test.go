@@ -125,3 +125,29 @@ func TestSingleRebootNamesTheOtherCommand(t *testing.T) {
 		}
 	}
 }
+
+// A host that is draining for its reboot gets the leader's permission, is recorded as drained, and raises no warning.
+func TestRebootWithScriptsIsFollowed(t *testing.T) {
+	l := newLeader(map[string]string{fleet.ClusterLabel: "db"})
+	command := *l.reboot(fleet.InProgress, fleet.Staged)
+	command.DocumentName = document.DrainAndReboot
+	tx := l.store.Write()
+	tx.PutCommand(&command)
+	tx.Commit()
+	g := New(l)
+
+	resp, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: "a"}, &rpc.PatchBeginRequest{Command: command.ID, Drains: true})
+	testcheck.NoError(t, err)
+	if resp.Wait != "" || resp.Stop != "" {
+		t.Fatalf("got %+v, want permission to drain", resp)
+	}
+
+	l.responses["a"] = &rpc.PatchStateResponse{Drained: true, Trouble: "its reboot has not finished"}
+	l.firstReason(t, g, &command)
+	if got, want := l.store.PatchHost("a"), (state.PatchHost{Kind: state.PatchInstalling, Drained: true}); got != want {
+		t.Errorf("the host is recorded as %+v, want %+v", got, want)
+	}
+	if held := g.Apart(t.Context(), &command)("b"); !held {
+		t.Error("the other member may start, want it to wait")
+	}
+}

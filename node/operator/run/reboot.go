@@ -23,13 +23,25 @@ const (
 	defaultRebootTimeout = 30 * time.Minute
 )
 
+// RebootScripts are the lines of the scripts that surround a reboot, as they do a patch installation.
+// Any of them can be empty.
+type RebootScripts struct{ Before, After, Health []string }
+
 // Reboot returns a command that reboots hosts, and succeeds on each when it is back. The leader
 // orders the hosts as it does for patching. A timeout of 0 is 30 minutes. Bind it with BindReboot.
-func Reboot(timeout time.Duration, o Options) (*Command, error) {
+func Reboot(timeout time.Duration, scripts RebootScripts, o Options) (*Command, error) {
 	o.Concurrency = cmp.Or(o.Concurrency, RebootConcurrency)
 	o.MaxErrors = cmp.Or(o.MaxErrors, RebootMaxErrors)
 	parameters := map[string][]string{"executionTimeout": Seconds(cmp.Or(timeout, defaultRebootTimeout))}
-	return BuiltIn(document.Reboot, parameters, o)
+
+	name := document.Reboot
+	for parameter, lines := range map[string][]string{"Before": scripts.Before, "After": scripts.After, "Health": scripts.Health} {
+		if len(lines) > 0 {
+			name = document.DrainAndReboot
+			parameters[parameter] = lines
+		}
+	}
+	return BuiltIn(name, parameters, o)
 }
 
 // RebootTimeout returns the timeout of a reboot command with these parameters.
@@ -138,7 +150,7 @@ const (
 // RebootOf classifies a command by its document and parameters.
 func RebootOf(documentName string, parameters map[string][]string) RebootKind {
 	switch {
-	case documentName == document.Reboot:
+	case document.Reboots(documentName):
 		return ManagedReboot
 	case slices.ContainsFunc(parameters["commands"], rebootCall.MatchString):
 		return ScriptedReboot

@@ -60,6 +60,7 @@ var CheckRules = map[string]CheckRule{
 	"fleet:copyV2":          CannotCheck,
 	"fleet:createSnapshot":  CannotCheck,
 	"fleet:customInventory": CannotCheck,
+	"fleet:drainAndReboot":  CannotCheck,
 	"fleet:keepFiles":       CannotCheck,
 	"fleet:session":         CannotCheck,
 	"fleet:storeFiles":      CannotCheck,
