@@ -104,13 +104,13 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	switch open := s.Open; {
 	case open != nil && open.Unhealthy:
 		resp.Drained = true
-		resp.Trouble = drainedAsUnhealthy
+		resp.Trouble = open.unhealthyReason()
 	case open != nil && open.Failed:
 		resp.Drained = true
 		resp.Trouble = "the --after script failed"
 	case open != nil:
 		resp.Drained = open.Drained
-		resp.Trouble = "its installation has not finished"
+		resp.Trouble = "its " + open.Order.activity() + " has not finished"
 		if open.Order.Timeout != 0 {
 			stallLimit = min(stallLimit, open.Order.Timeout)
 		}

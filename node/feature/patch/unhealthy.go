@@ -86,5 +86,3 @@ func (w *worker) retryUnhealthyRun(ctx context.Context, run *Run) error {
 	w.saved.Health = nil
 	return nil
 }
-
-const drainedAsUnhealthy = "the health check failed after the installation"
