@@ -185,7 +185,7 @@ func TestYearTour(t *testing.T) {
 		parameter; secret; rotate secret; rotate gossip; rotate issuers; rotate root; rotate certificates; publish; snapshot; run alice b ok; cancel;
 		window w1 alice b ok; window w2 tester all fail; start w1; associate s1 tester all reboot; settle; drift n5 s1; once; runbook bob a; wait 5s;
 		answer approve; patch tester all prod; settle; scan; night; audit; pause w2; resume w2; pause s1; resume s1; remove w2; freeze; thaw; backup;
-		apply value alone; settle; apply value rival; apply value,large killed; settle; apply rename,fail alone; settle;
+		apply value alone; settle; apply value rival; apply value,large killed; settle; apply rename,fail alone; settle; apply label,fail alone; settle;
 		crash n4; boot; reboot n2; wait 20s; isolate n1; cut n2 n3; heal; fill n5; skew n6 10m; clone n4; audit; replace n2 n4; days 40; audit;
 		damage n1 trust.json half; damage n6 journal half; destroy n5 trust.json empty; destroy n3 quorum/raft.db zeros; audit;
 		restore n5 paused; audit; recover n5; safe; blackout n6 twice`)

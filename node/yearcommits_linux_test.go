@@ -1,7 +1,8 @@
 package node
 
 // In the year simulation, people apply commits of one folder. Its parameter, document and
-// association each put a word into the script, so a host can tell which files it runs.
+// association each put a word into the script, so a host can tell which files it runs. Its labels
+// file gives all hosts a label, by which the document's template lists them.
 
 import (
 	"context"
@@ -25,7 +26,7 @@ import (
 const (
 	shop = "shop" // the name of the association, and the first word of its script
 
-	anyEdits = "value|steps|hosts|value,steps|value,hosts|value,steps,hosts|rename,value|rename,fail|value,steps,large"
+	anyEdits = "value|steps|hosts|value,steps|value,hosts|value,steps,hosts|rename,value|rename,fail|label|label,fail|value,steps,large"
 
 	commitJob jobKind = "commit"
 )
@@ -35,25 +36,36 @@ type commit struct {
 	parameter, value string
 	steps            string
 	hosts            string // separated by commas
+	label            string // the value of the label "commit"
+	lists            string // the directory to which the template is written
 	filler           string // if set, further documents make the change larger than a log entry
 }
 
-func (c commit) script() string { return strings.Join([]string{shop, c.value, c.steps, c.hosts}, " ") }
+func (c commit) script() string {
+	return strings.Join([]string{shop, c.value, c.steps, c.label, c.hosts}, " ")
+}
+
+// listFile has the hosts that the commit's template found in its last run.
+func (c commit) listFile() string { return filepath.Join(c.lists, c.label) }
 
 func (c commit) files() map[string]string {
 	const document = `{schemaVersion: "2.2", description: %q, parameters: {V: {type: String, default: %q}, H: {type: String}},
-  mainSteps: [{action: "aws:runShellScript", name: run, inputs: {runCommand: ["shop {{V}} %s {{H}}"]}}]}`
+  mainSteps: [%s {action: "aws:runShellScript", name: run, inputs: {runCommand: ["shop {{V}} %s {{H}}"]}}]}`
+	const listStep = `{action: "fleet:file", name: list,
+  inputs: {path: %q, template: true, onFailure: exit, content: '{{ range hosts "commit=%s" }}{{ .Name }} {{ end }}'}},`
 	const association = `{kind: association, Document: steps, Schedule: rate(6 hours), MaxConcurrency: "3",
   Nodes: [%[1]s], Parameters: {H: %[1]q}}`
 
+	list := fmt.Sprintf(listStep, c.listFile(), c.label)
 	files := map[string]string{
+		"labels.yaml":     fmt.Sprintf("kind: labels\nhosts: {%q: {commit: %s}}", strings.Join(yearHosts, ","), c.label),
 		"parameters.yaml": fmt.Sprintf("kind: parameters\nparameters: {/shop/%s: %s}", c.parameter, c.value),
-		"steps.yaml":      "---\n" + fmt.Sprintf(document, "steps", "{{ssm:/shop/"+c.parameter+"}}", c.steps),
+		"steps.yaml":      "---\n" + fmt.Sprintf(document, "steps", "{{ssm:/shop/"+c.parameter+"}}", list, c.steps+" "+c.label),
 		shop + ".yaml":    "---\n" + fmt.Sprintf(association, c.hosts),
 	}
 	if c.filler != "" {
 		for _, name := range []string{"aaa", "bbb", "ccc", "ddd"} {
-			files[name+".yaml"] = "---\n" + fmt.Sprintf(document, strings.Repeat(name, 18_000), "unused", c.filler)
+			files[name+".yaml"] = "---\n" + fmt.Sprintf(document, strings.Repeat(name, 18_000), "unused", "", c.filler)
 		}
 	}
 	return files
@@ -73,6 +85,8 @@ func (y *year) newCommit(c commit, edits string) commit {
 			c.parameter = token
 		case "steps":
 			c.steps = token
+		case "label":
+			c.label = token
 		case "large":
 			c.filler = token
 		case "hosts":
@@ -89,7 +103,7 @@ func (y *year) newCommit(c commit, edits string) commit {
 
 func (y *year) lastCommit() commit {
 	if len(y.commits) == 0 {
-		return commit{parameter: "first", value: "first", steps: "first", hosts: strings.Join(yearHosts, ",")}
+		return commit{parameter: "first", value: "first", steps: "first", label: "first", hosts: strings.Join(yearHosts, ","), lists: y.t.TempDir()}
 	}
 	return y.commits[len(y.commits)-1]
 }
@@ -101,8 +115,12 @@ func (y *year) applyCommit(args []string) error {
 	if leader == "" {
 		return errSkipped
 	}
-	if y.nodes[leader].OwnFSM().Store().Features() < entry.ChangeLevel {
+	level := y.nodes[leader].OwnFSM().Store().Features()
+	if level < entry.ChangeLevel {
 		return errSkipped // apply would warn that it is not atomic
+	}
+	if level < entry.TrustLevel && strings.Contains(edits, "label") {
+		return errSkipped // the voters cannot yet keep the earlier labels
 	}
 
 	base := y.lastCommit()
@@ -184,14 +202,17 @@ func (y *year) commitInterrupted(ctx context.Context, c *client.Client, plan *fo
 	watcher.Wait()
 }
 
-// runCommit checks that one commit has this script, for this host. The caller holds year.world.
+// runCommit checks that one commit has this script for this host, and that the run has used that commit's
+// labels. The caller holds year.world.
 func (m *simulatedMachine) runCommit(ctx context.Context, script string) process.Exit {
 	fmt.Printf("  %s starts %s\n", m.name, script)
 	m.y.ranKinds[commitJob]++
 
 	contains := func(c commit) bool { return c.script() == script && strings.Contains(c.hosts, m.host) }
-	if !slices.ContainsFunc(m.y.commits, contains) {
+	if i := slices.IndexFunc(m.y.commits, contains); i < 0 {
 		m.y.violated("mixed", "%s ran %q, which is in none of the commits %+v", m.name, script, m.y.commits)
+	} else if listed, err := os.ReadFile(m.y.commits[i].listFile()); len(listed) == 0 {
+		m.y.violated("relabeled", "%s ran %q with the labels of another commit, so its template listed no host (error: %v)", m.name, script, err)
 	}
 
 	switch alive := m.work(ctx, runTime); {

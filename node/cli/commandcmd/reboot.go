@@ -120,7 +120,7 @@ func rebootToSend(c *cli.Context) (*run.Command, error) {
 	if err := errors.Join(beforeErr, afterErr, healthErr); err != nil {
 		return nil, err
 	}
-	return run.Reboot(timeout, run.RebootScripts{Before: before, After: after, Health: health}, options)
+	return run.RebootWithScripts(timeout, run.RebootScripts{Before: before, After: after, Health: health}, options)
 }
 
 func hostsToReboot(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {

@@ -104,7 +104,7 @@ func (w *worker) storeRebootResult(ctx context.Context) {
 
 	// Later commands check the services that are down.
 	if s.Last != nil {
-		s.Last.Stopped = r.Stopped
+		s.Last.Stopped, s.Last.StoppedTime, s.Last.StoppedBy = r.Stopped, r.StoppedTime, r.StoppedBy
 		s.Last.Drained = r.Drained
 	} else {
 		s.Unchecked = textlist.Union(s.Unchecked, serviceNames(r.Stopped))

@@ -176,8 +176,9 @@ func TestViaDnf(t *testing.T) {
 	peer.sh("rm -r srv/updates; mv srv/next srv/updates")
 	const list, patched = "rpm -q app lib || true", "app-2-1.noarch\nlib-1-1.noarch"
 	r, _ := h.run(Order{Operation: patchspec.Install, Via: viaGateway, Like: like(t, "RockyLinux9.5", "app.noarch 2-1", "lib.noarch 1-1", "release."+h.arch+" 9-1")}, anySecurity)
-	same(t, "dropped versions", r.Problem()+strings.Join(r.Notes, "")+h.sh(list), patched)
+	same(t, "dropped versions", r.Problem()+h.sh(list), patched)
 	contains(t, states(r), "Missing app.noarch 2-1 -> 3-1")
+	same(t, "notes, with lib 2-1 pending", strings.Join(r.Notes, "; "), "no advisory lists 1 pending update, which may include security fixes")
 
 	r, _ = h.run(Order{Operation: patchspec.Install, Via: viaGateway}, anySecurity) // despite gpgcheck=0
 	contains(t, r.Problem(), "via gateway", "GPG check FAILED")

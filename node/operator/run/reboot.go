@@ -29,7 +29,12 @@ type RebootScripts struct{ Before, After, Health []string }
 
 // Reboot returns a command that reboots hosts, and succeeds on each when it is back. The leader
 // orders the hosts as it does for patching. A timeout of 0 is 30 minutes. Bind it with BindReboot.
-func Reboot(timeout time.Duration, scripts RebootScripts, o Options) (*Command, error) {
+func Reboot(timeout time.Duration, o Options) (*Command, error) {
+	return RebootWithScripts(timeout, RebootScripts{}, o)
+}
+
+// RebootWithScripts is like Reboot, but runs scripts around the reboot.
+func RebootWithScripts(timeout time.Duration, scripts RebootScripts, o Options) (*Command, error) {
 	o.Concurrency = cmp.Or(o.Concurrency, RebootConcurrency)
 	o.MaxErrors = cmp.Or(o.MaxErrors, RebootMaxErrors)
 	parameters := map[string][]string{"executionTimeout": Seconds(cmp.Or(timeout, defaultRebootTimeout))}

@@ -37,8 +37,10 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
 	}
 	if !ok {
+		// A run can store the hint, so it must stay as it is in release 0.5.0.
+		names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return name == document.DrainAndReboot })
 		return nil, fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
-			WithHint("built-in documents: %s", strings.Join(document.BuiltinNames(), ", "))
+			WithHint("built-in documents: %s", strings.Join(names, ", "))
 	}
 
 	n, err := strconv.ParseUint(version, 10, 32)
