@@ -24,7 +24,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	if s.Features() >= entry.WindowLevel && fleet.IsDerivedID(e.ID) {
 		return "", reservedID(e.ID)
 	}
-	c, err := s.commandOf(e, op)
+	c, err := s.commandOf(e, op, nil)
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +40,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 }
 
 // commandOf checks a command that op sends, and returns its row.
-func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Command, error) {
+func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator, recorded []fleet.ExecutionUse) (*fleet.Command, error) {
 	req, err := entry.ParseSendCommand(e.Request)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator) (*fleet.Comma
 		}
 	}
 
-	if err := s.checkUses(req); err != nil {
+	if err := s.checkUses(req, recorded); err != nil {
 		return nil, err
 	}
 	if err := s.checkNotify(req, e.Request); err != nil {

@@ -208,8 +208,9 @@ func retainedVersions(d *fleet.Definition) []fleet.DefinitionVersion {
 
 // checkUses verifies that the definitions a command uses are current, because the client read
 // them from a single quorum member that may be stale or compromised. For the same reason, it
-// checks the host name of a session.
-func (s *step) checkUses(req *entry.SendCommandV1) error {
+// checks the host name of a session. recorded is the uses in the signed record of the command's
+// execution, if it has one, which can hold a definition at an earlier version.
+func (s *step) checkUses(req *entry.SendCommandV1, recorded []fleet.ExecutionUse) error {
 	if s.Features() < entry.KindDefine.Level() {
 		return checkLegacyCommand(req)
 	}
@@ -221,7 +222,7 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 	// Unless the command's document is built in, it must be one of the definitions in Uses.
 	documentVerified := builtIn(req.DocumentName)
 	for _, u := range req.Uses {
-		v, err := s.FindVersion(u.Type, u.Name, u.Selector)
+		v, err := s.FindVersion(u.Type, u.Name, selectorOf(&u, recorded))
 		if err != nil {
 			return err
 		}
@@ -241,6 +242,16 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 			"the request does not specify a version of document %s", req.DocumentName)
 	}
 	return nil
+}
+
+// selectorOf returns the selector of the version that a command must use.
+func selectorOf(u *entry.UseV1, recorded []fleet.ExecutionUse) string {
+	for _, use := range recorded {
+		if use.Held && use.Type == u.Type && use.Name == u.Name && use.Selector == u.Selector {
+			return fmt.Sprint(use.Version)
+		}
+	}
+	return u.Selector
 }
 
 // checkLegacyCommand behaves like the releases below Define's feature level: it accepts any signed

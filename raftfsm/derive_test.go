@@ -168,7 +168,7 @@ func TestCommandCannotTakeADerivedID(t *testing.T) {
 	e.ID = fleet.DerivedID("canary")
 	w.reject(e, "reserved")
 	w.tamper(func(s *step) {
-		c, err := s.commandOf(e, s.Operator("ada"))
+		c, err := s.commandOf(e, s.Operator("ada"), nil)
 		testcheck.NoError(t, err)
 		s.PutContent(e.Document)
 		s.PutCommand(c)

@@ -42,7 +42,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	if err := policy.Of(owner).Check(policy.Request{Operation: policy.SendCommand, Partial: true}); err != nil {
 		return err
 	}
-	c, err := s.commandOf(sent.Send(step.Command), owner)
+	c, err := s.commandOf(sent.Send(step.Command), owner, e.Uses)
 	if err != nil {
 		return err
 	}

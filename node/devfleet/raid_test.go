@@ -244,6 +244,8 @@ func byAgent() map[string][]attack {
 			unary(rpc.MethodPatchScripts, always(rpc.WithdrawnRequest{}))}},
 		rpc.MethodHostGroups.Name: {{"of no command", refusedByMember,
 			unary(rpc.MethodHostGroups, always(rpc.HostGroupsRequest{}))}},
+		rpc.MethodGoBack.Name: {{"of no association", refusedByMember,
+			unary(rpc.MethodGoBack, always(rpc.GoBackRequest{}))}},
 		rpc.MethodDrainBegin.Name: {{"of no association", refusedByLeader,
 			unary(rpc.MethodDrainBegin, always(rpc.DrainBeginRequest{}))}},
 		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {

@@ -112,6 +112,9 @@ type ExecutionUse struct {
 	Selector string `msgpack:"s,omitempty"`
 	Version  uint32 `msgpack:"v"`
 	Stamp    int64  `msgpack:"a"` // the version's timestamp, because numbers can be reused after a removal
+
+	// Held is set, from feature level 8, if a rollout keeps this version although the reference has a newer one.
+	Held bool `msgpack:"h,omitempty"`
 }
 
 // ExecutionStep is a task, its canaries, one of its rounds, or one attempt of a runbook's step.

@@ -139,7 +139,11 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 		names := operator.Map(items, func(i client.Change) string { return i.Name })
-		retries := associations.RetryWarnings(c.Context, api, names)
+		findRetries := associations.RetryWarnings
+		if attributesOfFlags(c)[definition.ParameterType] == definition.TypeSecureString {
+			findRetries = associations.SecretRetryWarnings
+		}
+		retries := findRetries(c.Context, api, names)
 
 		opts := params.PutOptions{FromArguments: valueInArguments(c), IfVersion: ifVersion}
 		done, err := params.Put(c.Context, api, items, opts)

@@ -188,6 +188,7 @@ type run struct {
 	onSchedule  bool                 // the rollout is a scheduled run, not that of a change
 	uses        []fleet.ExecutionUse // definitions read by the last call to bind
 	pins        []fleet.ExecutionUse // if not nil, bind reads only these
+	held        []fleet.ExecutionUse // the earlier values that a rotation keeps; see rotation.go
 
 	book   *runbook.Runbook         // nil unless this is a run of a runbook that still exists
 	source *fleet.DefinitionVersion // the stored version of book

@@ -89,7 +89,9 @@ func (r *run) loadAssociation(content []byte) {
 	}
 
 	newest := r.Newest(r.e.Type, r.e.Name)
-	used := changedUse(r.View, r.e.Uses)
+	held, current := splitHeld(r.e.Uses)
+	r.held = held
+	used := changedUse(r.View, current)
 	switch {
 	case newest.Index != r.e.Source:
 		r.broken = fleet.Errorf(fleet.Conflict, "version %d replaced it", newest.N)
@@ -117,6 +119,7 @@ func (r *run) startRolloutIfDue() (bool, error) {
 	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: due.UnixNano()}
 	r.bindVersion(r.Newest(r.e.Type, name))
 	r.load()
+	r.held = valuesToHold(r.View, name)
 
 	// The ID depends on the revision, which beginRollout computes. It is set even after an error.
 	err := r.beginRollout()

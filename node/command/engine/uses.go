@@ -51,6 +51,10 @@ func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 		return r.findRolledOutVersion(typ, name, selector)
 	}
 
+	if v := r.findHeldVersion(typ, name, selector); v != nil {
+		return v, nil
+	}
+
 	v, err := r.allowedVersion(typ, name, selector)
 	if err != nil {
 		return nil, err

@@ -70,7 +70,9 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 	resolved, _, err := document.ResolveOnHost(d, r.parameters, func(_, name string) ([]byte, error) { return []byte(document.SecretMark(name, 1)), nil })
 	r.must(err)
 	plugins := r.part().WithValues(files.Values{
-		Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) { return &rpc.OwnRecord{Name: "web1"}, nil },
+		Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) {
+			return &rpc.OwnRecord{Name: "web1"}, nil
+		},
 		Groups: func(context.Context, fleet.CommandID) ([]hosttemplate.Group, error) { return r.groups, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
 			if value, plain := r.plainParameters[name]; plain {

@@ -55,6 +55,9 @@ type world struct {
 	reports int
 
 	leaderSays rpc.DrainBeginResponse
+
+	slotWait     string // the leader's answer to requests for a slot
+	slotRequests []rpc.GoBackRequest
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -111,6 +114,12 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		return new(w.leaderSays), nil
+	}))
+	rpc.MethodGoBack.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.GoBackRequest) (*rpc.GoBackResponse, error) {
+		w.guard.Lock()
+		defer w.guard.Unlock()
+		w.slotRequests = append(w.slotRequests, *req)
+		return &rpc.GoBackResponse{Wait: w.slotWait}, nil
 	}))
 	rpc.MethodJobs.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()

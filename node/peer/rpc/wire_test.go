@@ -182,7 +182,7 @@ func samples() []any {
 		&SnapshotResponse{Problem: "no snapshot", Content: []byte("{}"), Sets: []StoredSet{{Name: "dec", Manifest: sum}}},
 		&FixesRequest{Release: "debian-12", Patterns: []string{"CVE-2024-*"}},
 		&MissingFixesRequest{Release: "debian-12", Installed: []SourceVersion{{Source: "openssh", Version: "1:9.2p1-2"}}},
-		&FixesResponse{Problem: "no data", Fixes: []Fix{{ID: "CVE-2024-6387", Source: "openssh", Fixed: "1:9.2p1-2+deb12u3"}}},
+		&FixesResponse{Imported: true, Problem: "no data", Fixes: []Fix{{ID: "CVE-2024-6387", Source: "openssh", Fixed: "1:9.2p1-2+deb12u3"}}},
 		&PackageRequest{Name: "my-agent", Version: "1.0", Scheduled: true},
 		&PackageResponse{Problem: "no package", Content: []byte("{}")},
 		&HeartbeatResponse{Level: 6},

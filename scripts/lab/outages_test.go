@@ -1,0 +1,110 @@
+//go:build lab && linux
+
+package lab_test
+
+import (
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/scripts/lab"
+)
+
+// shopLab runs the folder of the manual's example on two balancers and four application hosts, which
+// have no cluster label. Clients keep both balancers busy.
+type shopLab struct {
+	*patches // for its methods typed and until
+}
+
+func newShopLab(t *testing.T) shopLab {
+	lab.Require(t, "curl", "/usr/bin/python3", "/usr/sbin/haproxy")
+	names := []string{"ctl1", "lb1", "lb2", "app1", "app2", "app3", "app4"}
+	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20})
+	s := shopLab{&patches{t: t, lab: l, desk: l.Host("ctl1")}}
+
+	s.desk.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
+	s.desk.Fleet("activation", "create", "--limit", "6", "--token-file", lab.Token).OK()
+	for _, h := range l.Hosts()[1:] {
+		s.desk.CopyTo(h, lab.Token)
+		h.Fleet("join", "--token-file", lab.Token).OK()
+	}
+
+	pages := manualPages(t)
+	page := pages[slices.IndexFunc(pages, func(p manualPage) bool { return p.name == "rolling-releases" })]
+	for _, step := range page.steps {
+		if step.file != "" {
+			s.desk.Run("mkdir", "-p", "/root/"+path.Dir(step.file)).OK()
+			s.desk.WriteFile("/root/"+step.file, step.text)
+		}
+	}
+	s.desk.WriteFile("/root/shop/labels.yaml", "kind: labels\nhosts:\n  lb[1-2]: {role: lb}\n  app[1-4]: {role: app}\n")
+
+	// Without the example's minimum, only the guards under test protect the balancers.
+	s.edit(`s/ | atLeast 1//`, "files/haproxy.cfg")
+	s.typed(0, "echo key | fleet param put /shop/key --secret --file -")
+	s.apply(0)
+
+	s.until(s.desk, "curl -fsS http://lb1/ && curl -fsS http://lb2/", "shop.*\nshop")
+	for _, balancer := range []string{"lb1", "lb2"} {
+		s.desk.Start("sh", "-c", "sed s/lb1/"+balancer+"/ /root/clients.sh | sh >>/root/requests.log")
+	}
+	return s
+}
+
+// edit runs a sed script on files of the folder.
+func (s shopLab) edit(script string, files ...string) {
+	s.t.Helper()
+	s.desk.Sh("cd /root/shop && sed -i '" + script + "' " + strings.Join(files, " ")).OK()
+}
+
+func (s shopLab) apply(code int) lab.Result {
+	s.t.Helper()
+	return s.typed(code, "fleet apply /root/shop --strict --wait")
+}
+
+// wantNoFailedRequest checks the clients' log, after giving the hosts time to react to a commit.
+func (s shopLab) wantNoFailedRequest(after string) {
+	s.t.Helper()
+	s.desk.Sh("before=$(wc -l </root/requests.log); sleep 5; test $(wc -l </root/requests.log) -gt $before").OK()
+
+	log := s.desk.ReadFile("/root/requests.log")
+	s.t.Logf("after %s: %d requests so far", after, strings.Count(log, "\n"))
+	if failed := strings.Count(log, "FAILED"); failed != 0 {
+		s.t.Fatalf("after %s: got %d failed requests, want none", after, failed)
+	}
+}
+
+// Four commits that each used to take the service down are rejected, or fail no request.
+func TestCommitsCauseNoOutage(t *testing.T) {
+	t.Parallel()
+	s := newShopLab(t)
+	labeled := []string{"labels.yaml", "grants.yaml", "associations/app.yaml", "files/haproxy.cfg"}
+
+	s.edit(`s/role=app/role=ap/`, "files/haproxy.cfg")
+	s.apply(1).Has(`empties the list hosts "role=ap" of association lb`)
+	s.edit(`s/role=ap"/role=app"/`, "files/haproxy.cfg")
+	s.wantNoFailedRequest("a typo in the list's label")
+
+	s.edit(`s/role=app/role=web/; s/role: app/role: web/`, labeled...)
+	s.apply(0)
+	s.wantNoFailedRequest("a renamed label")
+
+	s.edit(`s/role=web/role=shop/; s/role: web/role: shop/; s/balance roundrobin/balance typo/`, labeled...)
+	s.apply(2).Has(`version 2 stays active`)
+	s.wantNoFailedRequest("a renamed label with a configuration that haproxy rejects")
+	s.typed(0, "fleet state ls; fleet status").Has(`association lb keeps its earlier labels`)
+	s.edit(`s/balance typo/balance roundrobin/`, "files/haproxy.cfg")
+	s.apply(0)
+
+	// The program crashes on a host if the other three already run it.
+	const crashesOnLast = `import urllib.request as u; assert not all(b"1.1" in u.urlopen(f"http:\/\/app{n}:8080").read() ` +
+		`for n in range(1, 5) if f"app{n}" != socket.gethostname())`
+	s.edit(`s/^VERSION = .*/VERSION = "1.1"; `+crashesOnLast+`/`, "files/shop.py")
+	s.apply(2).Has(`3 succeeded, 1 failed`)
+	s.lab.Wait("all hosts to go back", 3*time.Minute, func() bool {
+		return strings.Contains(s.desk.Fleet("state", "show", "app").Stdout, "4 corrected")
+	})
+	s.wantNoFailedRequest("a release that fails on the last host")
+}
