@@ -36,7 +36,8 @@ type output struct {
 	tail []byte     // the last maxTail bytes of stdout and stderr together
 	line []byte     // the start of the unfinished line of stdout
 	report
-	play play
+	play    play
+	skipped skippedPlays
 }
 
 // report is the changes that a run has printed.
@@ -63,7 +64,8 @@ func (f writerFunc) Write(b []byte) (int, error) {
 
 func newOutput(parameters map[string][]string) *output {
 	isTrue := func(v string) bool { return strings.EqualFold(v, "true") }
-	return &output{checks: slices.ContainsFunc(parameters["Check"], isTrue)}
+	check := slices.Concat(parameters["Check"], parameters["check"]) // AWS-RunAnsiblePlaybook has the second
+	return &output{checks: slices.ContainsFunc(check, isTrue)}
 }
 
 func (o *output) observer(done func(runcmd.Outcome)) runcmd.Observer {
@@ -108,6 +110,7 @@ func (o *output) endLine() {
 func (o *output) endLineLocked() {
 	line := string(o.line)
 	o.line = o.line[:0]
+	o.skipped.read(line)
 
 	// Ansible comes first, because its lines also start with "changed: ". Its changed tasks are
 	// returned all at once, for the recap at the end of the playbook.
@@ -174,10 +177,12 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 	case outcome.Unsupported != "":
 		// The steps that ran can prove drift, but not that the whole document is in sync.
 		return fleet.SyncUnknown, outcome.Unsupported
+	case o.skipped.all():
+		return fleet.SyncFailed, o.skipped.describe() // ansible-playbook itself exits with 0
 	case o.Changed:
-		return fleet.SyncCorrected, ""
+		return fleet.SyncCorrected, o.skipped.describe()
 	}
-	return fleet.SyncInSync, ""
+	return fleet.SyncInSync, o.skipped.describe()
 }
 
 // clean returns text as one line of at most limit bytes.

@@ -1,23 +1,29 @@
 package statemanager
 
-// This file finds the changed and failed tasks in the output of ansible-playbook. It recognizes
-// three kinds of lines: a task's heading, its result, and the recap at the end of a playbook.
+// This file finds the skipped plays, and the changed and failed tasks, in the output of
+// ansible-playbook. It recognizes their headings, their results, and the recap at the end of a playbook.
 //
+//	PLAY [Databases] ***************
+//	skipping: no hosts matched
+//	PLAY [Web servers] *************
 //	TASK [Install nginx] ***********
-//	changed: [localhost]
-//	localhost : ok=3 changed=1 unreachable=0 failed=0
+//	changed: [web1]
+//	web1 : ok=3 changed=1 unreachable=0 failed=0
 //
 // This example yields the change "Ansible task: Install nginx" when the recap is read.
 
 import (
 	"slices"
+	"strings"
 
 	"fleet/node/lib/lazyregexp"
 )
 
 var (
+	ansiblePlay   = lazyregexp.New(`^PLAY \[(.*?)(?:\][ *]*)?\s*$`)
+	ansibleSkip   = lazyregexp.New(`^skipping: no hosts matched\s*$`)
 	ansibleTask   = lazyregexp.New(`^(?:TASK|RUNNING HANDLER) \[(.*?)(?:\][ *]*)?\s*$`) // a truncated line lacks the "]"
-	ansibleResult = lazyregexp.New(`^(changed|fatal|failed): \[localhost[\] ]`)
+	ansibleResult = lazyregexp.New(`^(changed|fatal|failed): \[([^\] ]+)[\] ]`)
 	ansibleRecap  = lazyregexp.New(`^\S+ +: ok=\d+ +changed=(\d+) (.*failed=[1-9])?`) // a host's line below "PLAY RECAP"
 )
 
@@ -38,7 +44,8 @@ func (p *play) read(line string) (changes []string, ansible bool) {
 		return nil, true
 	}
 
-	if m := ansibleResult.FindStringSubmatch(line); m != nil {
+	// Outside a task, a line such as "changed: [main] section" comes from a script.
+	if m := ansibleResult.FindStringSubmatch(line); m != nil && (p.task != "" || m[2] == "localhost") {
 		if result := m[1]; result == "changed" {
 			p.addChangedTask()
 		} else {
@@ -82,4 +89,37 @@ func (p *play) finish(changedCount string, hasFailures bool) (changes []string) 
 
 	*p = play{failed: p.failed} // the run's status still needs the failure
 	return changes
+}
+
+// skippedPlays tracks the plays that matched no host, in all the playbooks of a run.
+type skippedPlays struct {
+	current          string
+	started, skipped int
+	names            []string // of the first maxChanges skipped plays
+}
+
+func (s *skippedPlays) read(line string) {
+	if m := ansiblePlay.FindStringSubmatch(line); m != nil {
+		s.current = clean(m[1], maxLine)
+		s.started++
+	} else if ansibleSkip.MatchString(line) && s.skipped < s.started {
+		s.skipped++
+		if len(s.names) < maxChanges {
+			s.names = append(s.names, s.current)
+		}
+	}
+}
+
+// all reports whether Ansible skipped every play, and so checked nothing.
+func (s *skippedPlays) all() bool { return s.skipped > 0 && s.skipped == s.started }
+
+// describe returns the reason for a run's status, or "" if no play was skipped.
+func (s *skippedPlays) describe() string {
+	switch {
+	case s.skipped == 0:
+		return ""
+	case s.all():
+		return "no Ansible play matches this host: " + strings.Join(s.names, ", ")
+	}
+	return "Ansible plays for other hosts were skipped: " + strings.Join(s.names, ", ")
 }

@@ -18,6 +18,9 @@ func TestOutput(t *testing.T) {
 	const tasks = "TASK [web : Copy [a]] ***\nchanged: [localhost] => (item=secret)\nchanged: [localhost -> db] => (item=secret)\n" +
 		"TASK [Idle] ***\nok: [localhost]\nRUNNING HANDLER [Reload] ***\nfatal: [localhost]: FAILED! => secret\nlocalhost : ok=2 changed=1 unreachable=0 failed="
 	const copied = "Ansible task: web : Copy [a]"
+	const skipped = "PLAY [Databases] ***\nskipping: no hosts matched\n"
+	const named = "PLAY [Web] ***\nTASK [Copy] ***\nchanged: [web1]\nweb1 : ok=1 changed=1 unreachable=0 failed=0\n"
+	const skipNote = "Ansible plays for other hosts were skipped: Databases"
 	failed := runcmd.Outcome{State: fleet.Failed, Code: 2}
 	partial := runcmd.Outcome{Unsupported: "step a"}
 	for name, test := range map[string]struct {
@@ -38,6 +41,11 @@ func TestOutput(t *testing.T) {
 		"Ansible failure":      {stdout: tasks + "1", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "Ansible task failed: Reload; without force_handlers, Ansible never runs the handlers of the earlier changes"},
 		"ignored failure":      {stdout: tasks + "0", outcome: failed, status: fleet.SyncFailed, changes: copied, reason: "exit code 2"},
 		"Ansible in sync":      {stdout: "localhost : ok=3 changed=0 unreachable=0\n", status: fleet.SyncInSync},
+		"named host":           {stdout: named, status: fleet.SyncCorrected, changes: "Ansible task: Copy"},
+		"script with brackets": {stdout: "changed: [main] section\n", status: fleet.SyncCorrected, changes: "[main] section"},
+		"skipped play":         {stdout: skipped + "PLAY [Web] ***\n", status: fleet.SyncInSync, reason: skipNote},
+		"skipped and changed":  {stdout: skipped + named, status: fleet.SyncCorrected, changes: "Ansible task: Copy", reason: skipNote},
+		"every play skipped":   {stdout: skipped, status: fleet.SyncFailed, reason: "no Ansible play matches this host: Databases"},
 		"exit code":            {stdout: "changed: a\n", outcome: runcmd.Outcome{State: fleet.Failed, Code: 3}, status: fleet.SyncFailed, changes: "a", reason: "exit code 3"},
 		"timeout":              {outcome: runcmd.Outcome{State: fleet.ExecutionTimedOut, Reason: "late"}, status: fleet.SyncFailed, reason: "late"},
 		"interrupted":          {outcome: runcmd.Outcome{State: fleet.Interrupted, Reason: "crash"}, status: fleet.SyncUnknown, reason: "crash"},
