@@ -12,6 +12,7 @@ import (
 	"fleet/node/feature/paramendpoint"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/personalaccounts"
+	"fleet/node/feature/playbook"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/resource/files"
 	"fleet/node/feature/sessionbroker"
@@ -74,6 +75,7 @@ func (n *Node) hostParts() []part.Named {
 // plugins returns the built-in plugins and those provided by parts.
 func (n *Node) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
+	playbook.Extend(all, playbook.Host{ID: n.ID(), Record: n.associations.OwnRecord})
 	maps.Copy(all, webhook.Plugins())
 	for _, p := range n.parts {
 		if p, ok := p.Part.(part.PluginProvider); ok {

@@ -7,11 +7,9 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/ansibleinventory"
 	"fleet/node/spec/nodeset"
 )
-
-var notInGroupName = lazyregexp.New(`[^a-zA-Z0-9]`)
 
 // Ansible returns the nodes as a dynamic inventory: the answer to --list, each host's
 // variables, and warnings about hosts that share a name and labels that share a group.
@@ -33,7 +31,7 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 
 	var ambiguous []string
 	byHost = map[string]map[string]any{}
-	groups := ansibleGroups{hosts: map[string][]string{"fleet": {}}, labels: map[string][]string{}}
+	groups := ansibleGroups{hosts: map[string][]string{ansibleinventory.FleetGroup: {}}, labels: map[string][]string{}}
 	for _, n := range nodes {
 		name := n.Name
 		if uses[name] > 1 {
@@ -47,12 +45,8 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 			address = string(n.InstanceId)
 		}
 
-		byHost[name] = map[string]any{
-			"ansible_host": address + "." + fleetName,
-			"fleet_id":     n.InstanceId,
-			"fleet_name":   n.Name,
-			"fleet_labels": n.Labels,
-		}
+		byHost[name] = ansibleinventory.VariablesOf(n.InstanceId, n.Name, n.Labels)
+		byHost[name]["ansible_host"] = address + "." + fleetName
 		groups.add(name, n.Labels)
 	}
 
@@ -77,9 +71,9 @@ func Ansible(nodes []fleet.NodeView, fleetName string) (list map[string]any, byH
 type ansibleGroups struct{ hosts, labels map[string][]string }
 
 func (g ansibleGroups) add(host string, labels map[string]string) {
-	g.hosts["fleet"] = append(g.hosts["fleet"], host)
+	g.hosts[ansibleinventory.FleetGroup] = append(g.hosts[ansibleinventory.FleetGroup], host)
 	for key, value := range labels {
-		group := notInGroupName.ReplaceAllString(key+"_"+value, "_")
+		group := ansibleinventory.GroupOf(key, value)
 		g.hosts[group] = append(g.hosts[group], host)
 		g.labels[group] = append(g.labels[group], key+"="+value)
 	}
