@@ -9,6 +9,7 @@ package document
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"fleet/node/fleet"
 )
@@ -18,6 +19,10 @@ import (
 func ExecutionSeconds(d *Document, parameters map[string][]string) (int, error) {
 	return validateSteps(d, parameters, CarriedBy(parameters), topLevel)
 }
+
+// MinExecutionSeconds is the timeout of a command whose ExecutionSeconds are 0, because preconditions
+// skip all of its steps. Hosts still receive it, and report the skipped steps.
+const MinExecutionSeconds = int(MinTimeout / time.Second)
 
 // topLevel is the nesting depth of a command's own document.
 const topLevel = 0

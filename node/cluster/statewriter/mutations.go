@@ -183,7 +183,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 		Authority:        c.newAuthority(body, proof),
 		Document:         content,
 		Version:          version,
-		ExecutionSeconds: uint32(seconds),
+		ExecutionSeconds: uint32(max(seconds, document.MinExecutionSeconds)),
 	}
 	e.ID = id
 
