@@ -164,6 +164,9 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 		return nil, err
 	}
 	seconds = r.withHookTime(seconds)
+	if r.Features() >= entry.TrustLevel { // below it, voters must reject a timeout of 0 as release 0.5.0 does
+		seconds = max(seconds, document.MinExecutionSeconds)
+	}
 	request, err := r.encode(*req, ids)
 	if err != nil {
 		return nil, err
