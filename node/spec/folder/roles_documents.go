@@ -6,7 +6,6 @@ package folder
 
 import (
 	"fmt"
-	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
@@ -58,7 +57,7 @@ func requireMap(read keyReader) keyReader {
 }
 
 func allowedValuesOf(key string, v *value) (map[string][]string, error) {
-	values, err := parameterValuesOf(key, v)
+	values, err := readParameters(key, v, parameterText)
 	if err != nil {
 		return nil, fmt.Errorf("%w; use [] to allow any value", err)
 	}
@@ -82,25 +81,4 @@ func includesOf(_ string, v *value) (map[string]string, error) {
 		includes[p.Key] = textOf(p.Value)
 	}
 	return includes, nil
-}
-
-func parameterValuesOf(key string, v *value) (map[string][]string, error) {
-	if v.Kind != datafile.Map {
-		return nil, v.Errorf("%s must be a map of NAME: VALUE", key)
-	}
-
-	parameters := map[string][]string{}
-	for _, p := range v.Pairs {
-		values, err := textsOf("parameter "+p.Key, p.Value)
-		if err != nil {
-			return nil, err
-		}
-		for i, item := range listOf(p.Value) {
-			if item.Kind == datafile.Bool {
-				values[i] = strings.ToLower(item.Text) // commands pass booleans in lower case
-			}
-		}
-		parameters[p.Key] = values
-	}
-	return parameters, nil
 }

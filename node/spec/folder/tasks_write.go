@@ -59,11 +59,7 @@ func writtenTaskOf(t *fleet.WindowTask) writtenTask {
 	}
 
 	for name, values := range t.Parameters {
-		if len(values) == 1 {
-			w.Parameters[name] = values[0]
-		} else {
-			w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
-		}
+		w.Parameters[name] = writtenValues(values)
 	}
 	return w
 }
