@@ -39,7 +39,11 @@ func ResolveOnHost(d *Document, parameters map[string][]string, find Find) ([]St
 	if _, dryRun := parameters[DryRunOnly]; dryRun {
 		return ResolveDryRun(d, parameters, find)
 	}
-	return hostResolver(d, parameters, find).resolveWithLateChecks()
+	steps, env, err := hostResolver(d, parameters, find).resolveWithLateChecks()
+	if err != nil {
+		return nil, nil, err
+	}
+	return steps, env, d.applyDefaults(steps)
 }
 
 // resolveWithLateChecks is resolve, and also implies the input check where that is newer than level 6.
@@ -63,6 +67,9 @@ func (r *resolver) resolveWithLateChecks() ([]Step, []string, error) {
 func ResolveDryRun(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
 	steps, env, err := hostResolver(d, parameters, find).resolve()
 	if err != nil {
+		return nil, nil, err
+	}
+	if err := d.applyDefaults(steps); err != nil {
 		return nil, nil, err
 	}
 	scripts, scriptEnv, acceptsCheck := resolveWithCheck(d, parameters, find)

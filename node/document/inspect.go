@@ -219,7 +219,7 @@ func (s *Step) readOnly() bool {
 	switch {
 	case s.hasCheckMode() && isTrue(s.inputLine("check")):
 		return true
-	case s.Action == ActionInventory:
+	case s.Action == ActionInventory, s.Action == ActionDefaults:
 		return true
 	case strings.HasPrefix(s.Action, "fleet:patch"):
 		return s.inputWord("operation") == "scan"

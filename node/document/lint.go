@@ -41,6 +41,9 @@ func (d *Document) lint() (all []Problem) {
 			warn(inputs.key("finallyStep"), "has no effect here: only the last step can be a finallyStep")
 		}
 
+		if s.Action == ActionDefaults && !s.isValidDefaults() {
+			warn(s.spot, "the document will fail: %v", errDefaults)
+		}
 		s.lintPrecondition(warn)
 		s.lintAction(warn)
 		s.lintInputs(warn)
@@ -51,7 +54,7 @@ func (d *Document) lint() (all []Problem) {
 			d.lintFileItems(i, warn, advise)
 		}
 
-		if next := d.nextOrdinaryStep(i); next != nil && s.Inputs["onFailure"] == nil {
+		if next := d.nextOrdinaryStep(i); next != nil && s.Inputs["onFailure"] == nil && !d.exitsByDefault(i) {
 			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
 		d.lintShellInputs(s, warn, advise)

@@ -152,6 +152,7 @@ func StandardPlugins() Plugins {
 		document.ActionDownloadedScript: downloadedScript{},
 		document.ActionApplications:     msiInstaller{},
 		document.ActionPowerShellModule: moduleInstaller{},
+		document.ActionDefaults:         stepDefaults{},
 		"aws:updateSsmAgent":            noAgentUpdate{},
 		"aws:updateAgent":               noAgentUpdate{},
 	}

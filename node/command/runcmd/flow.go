@@ -257,6 +257,7 @@ func describeOtherSteps(steps []document.Step, outcomes []Outcome, i int) (text 
 	var bad, skipped []string
 	for j, o := range outcomes {
 		switch {
+		case o.Skipped && steps[j].Action == document.ActionDefaults: // it is always skipped
 		case o.Skipped:
 			skipped = append(skipped, steps[j].Name)
 		case j != i && o.State != fleet.Success:

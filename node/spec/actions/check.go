@@ -49,6 +49,7 @@ var CheckRules = map[string]CheckRule{
 	"aws:updateAgent":        ChangesNothing,
 	"aws:updateSsmAgent":     ChangesNothing,
 	"fleet:collect":          ChangesNothing,
+	"fleet:defaults":         ChangesNothing,
 	"fleet:describePackages": ChangesNothing,
 	"fleet:hardeningScan":    ChangesNothing,
 
