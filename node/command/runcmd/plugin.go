@@ -104,6 +104,9 @@ type Task struct {
 	unchecked bool
 }
 
+// Nested reports whether the step belongs to a document that a step of another one runs.
+func (t *Task) Nested() bool { return t.depth > 0 }
+
 // OpenSecrets returns an input with its secrets filled in, and whether it has any. The result
 // must stay out of output, errors and process arguments.
 func (t *Task) OpenSecrets(ctx context.Context, input string) (opened string, secret bool, err error) {

@@ -61,8 +61,11 @@ func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines
 		if missing && in.Absent {
 			return nil, nil
 		}
-		if missing && !create && !s.step.Check { // in check mode, an earlier step may be about to create it
-			return nil, errors.New("the file does not exist; to create it, set create to true")
+		if missing && !create {
+			if !s.step.Check || !s.earlierStepMayCreate(f.path) {
+				return nil, errors.New("the file does not exist; to create it, set create to true")
+			}
+			f.whatIfMissing = f.what + ", if an earlier step creates the file"
 		}
 
 		t := splitLines(string(old))

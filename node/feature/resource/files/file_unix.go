@@ -43,6 +43,8 @@ type fileSpec struct {
 	// computes the whole file from the current one. For both, nil means that the file is missing.
 	edit func(old []byte) ([]byte, error)
 	what string // describes the edit
+
+	whatIfMissing string // describes the edit in a check, if the step itself would not create the file
 }
 
 // setsMode reports whether the step has the input mode.

@@ -32,7 +32,7 @@ func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 	case f.kind == kindAbsent:
 		return fileChange{what: []string{"remove"}}, nil
 	case has == kindAbsent:
-		return fileChange{what: []string{"create"}, replace: true, to: f.initialPermissions(e)}, nil
+		return fileChange{what: []string{cmp.Or(f.whatIfMissing, "create")}, replace: true, to: f.initialPermissions(e)}, nil
 	case has == unix.S_IFLNK && f.bytes != nil:
 		return fileChange{what: []string{"replace the symbolic link with a file"}, replace: true, to: f.initialPermissions(e)}, nil
 	case has != f.kind:
