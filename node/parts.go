@@ -45,6 +45,7 @@ func (n *Node) hostParts() []part.Named {
 		Groups:    n.associations.HostGroups,
 		Table:     n.inventory.Table,
 		Parameter: n.paramEndpoint.Parameter,
+		Level:     func() uint32 { return n.fleetView.LastReply().Level },
 	}
 
 	parts := []part.Named{

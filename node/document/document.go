@@ -87,11 +87,15 @@ type Step struct {
 	Sources    []SourceFile   // what the input source names, with parents first
 	Parameters map[string]any // the document's parameters, if the input template is true
 
+	Item any // set by Items: the element of the input forEach
+
 	DryRun DryRun // set by ResolveDryRun
 
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings
 	requoted error    // see RefuseRequoted
+
+	itemTexts map[string]itemText // set by Resolve if the step repeats; by input
 
 	needsUpgrade bool // release 0.2.0 would resolve an input differently
 }

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters)|ssm[:-])`) // {{ .Name or {{ ssm:
+	templateUse       = lazyregexp.New(`\{\{-?\s*(\.(Name|Address|Facts|Parameters|Item)|ssm[:-])`) // {{ .Name or {{ ssm:
 	editorFile        = lazyregexp.New(`(\.sw[op]|~|\.DS_Store)$`)
 	sudoIgnores       = lazyregexp.New(`^/etc/sudoers\.d/[^./]+\.`) // /etc/sudoers.d/admins.conf
 	configurationFile = lazyregexp.New(`\.(conf|cfg|pem|crt|key)$|/sites-\w+/|/sshd_config`)

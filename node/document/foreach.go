@@ -1,7 +1,8 @@
 package document
 
 // The input forEach repeats a resource step. Each item is a map of inputs that take precedence
-// over the step's own, or a single value for its main input, such as a user's name.
+// over the step's own, or a single value for its main input, such as a user's name. The items of a
+// file step can be plain data instead; see itemdata.go.
 //
 // Only hosts expand the list, after Resolve. Voters see one step, as those of release 0.4.0 do, and
 // a host of that release rejects the input. Voters must still see every secret, template and
@@ -34,6 +35,9 @@ func (s *Step) Items() ([]*Step, error) {
 	if !s.Repeats() {
 		return []*Step{s}, nil
 	}
+	if err := s.checkItemsInput(); err != nil {
+		return nil, fmt.Errorf("input items: %w", err)
+	}
 	list, err := s.itemList()
 	if err != nil {
 		return nil, fmt.Errorf("input forEach: %w", err)
@@ -45,6 +49,13 @@ func (s *Step) Items() ([]*Step, error) {
 		if err != nil {
 			return nil, fmt.Errorf("input forEach: item %d: %w", i+1, err)
 		}
+	}
+
+	if s.itemsAreData() {
+		if err := s.checkDistinctPaths(items); err != nil {
+			return nil, fmt.Errorf("input forEach: %w", err)
+		}
+		return items, nil
 	}
 
 	// With "name: ann" and "forEach: [bob]", the author expects ann to be managed too.
@@ -81,6 +92,26 @@ func (s *Step) itemList() (flat []any, _ error) {
 }
 
 func (s *Step) item(value any) (*Step, error) {
+	inputsOf := s.inputsForItem
+	if s.itemsAreData() {
+		inputsOf = s.inputsForData
+	}
+	inputs, err := inputsOf(value)
+	if err != nil {
+		return nil, err
+	}
+
+	item := *s
+	item.Item = forTemplate(value)
+	item.Inputs = maps.Clone(s.Inputs)
+	delete(item.Inputs, inputForEach)
+	delete(item.Inputs, inputItems)
+	maps.Copy(item.Inputs, inputs)
+	return &item, nil
+}
+
+// inputsForItem returns the inputs that an item sets.
+func (s *Step) inputsForItem(value any) (map[string]any, error) {
 	inputs, isMap := value.(map[string]any)
 	if !isMap {
 		inputs = map[string]any{s.mainInput(): Spelled(value)}
@@ -90,12 +121,7 @@ func (s *Step) item(value any) (*Step, error) {
 			return nil, err
 		}
 	}
-
-	item := *s
-	item.Inputs = maps.Clone(s.Inputs)
-	delete(item.Inputs, inputForEach)
-	maps.Copy(item.Inputs, inputs)
-	return &item, nil
+	return inputs, nil
 }
 
 // mainInput returns the input that an item sets if it is not a map.
@@ -111,6 +137,8 @@ func (s *Step) checkItemInput(name string) error {
 	action := actions.All[s.Action]
 	rendersTemplate := s.Parameters != nil || isTrue(s.inputLine("template"))
 	switch {
+	case !slices.Contains(action.Inputs, name) && rendersTemplate:
+		return fmt.Errorf("an item of %s has no input %.64q; to pass values to the template, set items: data", s.Action, name)
 	case !slices.Contains(action.Inputs, name):
 		return fmt.Errorf("an item of %s has no input %.64q", s.Action, name)
 	case action.ChangesFiles() && slices.Contains(sharedFileInputs, name):

@@ -171,6 +171,9 @@ func (r *resolver) resolveStep(s Step) (Step, error) {
 	r.warnings = nil
 	r.requoted = nil
 
+	if s.Repeats() {
+		out.itemTexts = s.splitItemTexts(r.resolveText)
+	}
 	if r.impliesCheck(&s) {
 		out.Inputs["check"] = r.values["Check"]
 	}
@@ -196,7 +199,7 @@ func (r *resolver) resolveInput(s, out *Step, key string) (any, error) {
 		v, err = r.resolveScript(s, v, s.scriptShell())
 	case r.quotes && s.isCommand(key):
 		v, err = r.resolveCommand(s, key, v)
-	case r.quotes && key == inputForEach:
+	case r.quotes && key == inputForEach && !s.itemsAreData():
 		v, err = r.resolveItems(s, v)
 	case s.takesSecret(key) && rendersTemplate && isTemplate(v):
 		v, err = r.templateText(asText(v))

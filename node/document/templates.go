@@ -75,7 +75,15 @@ func isAlphanumeric(b byte) bool {
 // TemplateReads returns the parameters and secrets that a command's templates can read with the
 // function param, as hosttemplate.ParameterReads does for one template.
 func TemplateReads(d *Document, parameters map[string][]string) ([]string, error) {
-	texts, err := templatesOf(d, parameters)
+	return templateReads(templatesOf(d, parameters))
+}
+
+// OldTemplateReads is TemplateReads as voters compute it below feature level 8.
+func OldTemplateReads(d *Document, parameters map[string][]string) ([]string, error) {
+	return templateReads(oldTemplatesOf(d, parameters))
+}
+
+func templateReads(texts []string, err error) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +98,15 @@ func TemplateReads(d *Document, parameters map[string][]string) ([]string, error
 
 // HostSelectors returns the sorted arguments with which a command's templates call the function hosts.
 func HostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.Selector, error) {
-	texts, err := templatesOf(d, parameters)
+	return hostSelectors(templatesOf(d, parameters))
+}
+
+// OldHostSelectors is HostSelectors as voters compute it below feature level 8.
+func OldHostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.Selector, error) {
+	return hostSelectors(oldTemplatesOf(d, parameters))
+}
+
+func hostSelectors(texts []string, err error) ([]hosttemplate.Selector, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -101,6 +117,12 @@ func HostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.
 	}
 	slices.SortFunc(selectors, slices.Compare)
 	return slices.CompactFunc(selectors, slices.Equal), nil
+}
+
+// oldTemplatesOf is templatesOf without the templates that release 0.5.0 cannot parse.
+func oldTemplatesOf(d *Document, parameters map[string][]string) ([]string, error) {
+	texts, err := templatesOf(d, parameters)
+	return slices.DeleteFunc(texts, hosttemplate.UsesDefault), err
 }
 
 // templatesOf returns the templates that a command renders on any platform.
@@ -125,8 +147,8 @@ func (s *Step) ParametersMayChooseReads() bool {
 
 	for _, text := range s.templates() {
 		// templateText turns each reference into an action of its own, which only prints the value.
-		// A template can therefore pass a value to param only by reading it from .Parameters.
-		usesParameters := strings.Contains(text, ".Parameters")
+		// A template can therefore pass a value to param only by reading it from .Parameters, or from an item.
+		usesParameters := strings.Contains(text, ".Parameters") || (s.Repeats() && strings.Contains(text, "Item"))
 		if usesParameters && slices.ContainsFunc(hosttemplate.ParameterReads(text), isComputed) {
 			return true
 		}

@@ -81,7 +81,7 @@ func (p Documents) runFile(ctx context.Context, t *Task, in document.Inner, time
 func checkUncheckedReads(steps []document.Step) error {
 	for i := range steps {
 		if steps[i].ParametersMayChooseReads() {
-			return fmt.Errorf("step %s: in a document from a file, a template that uses .Parameters must call param with fixed names; "+
+			return fmt.Errorf("step %s: in a document from a file, a template that uses .Parameters or .Item must call param with fixed names; "+
 				"store the document with fleet document put", steps[i].Name)
 		}
 	}

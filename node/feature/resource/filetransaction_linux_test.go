@@ -29,6 +29,7 @@ type siteRig struct {
 	parameters      map[string][]string
 	plainParameters map[string]string // stored, by name
 	groups          []hosttemplate.Group
+	level           uint32
 }
 
 func newSiteRig(t *testing.T, before string) *siteRig {
@@ -58,7 +59,7 @@ func (r *siteRig) calls() string {
 // outcome is that of the first step that fails.
 func (r *siteRig) apply(steps ...string) (got rigResult) {
 	r.t.Helper()
-	text := "schemaVersion: '2.2'\nparameters: {Check: {type: String, default: 'False'}, Text: {type: String, default: x}}\nmainSteps:\n"
+	text := "schemaVersion: '2.2'\nparameters: {Check: {type: String, default: 'False'}, Text: {type: String, default: x}, Sites: {type: MapList, default: []}}\nmainSteps:\n"
 	for i, s := range steps {
 		action, inputs, _ := strings.Cut(strings.ReplaceAll(s, "@", r.path("etc")), " ")
 		text += fmt.Sprintf("- {action: 'fleet:%s', name: s%d, inputs: {%s}}\n", action, i, inputs)
@@ -73,6 +74,7 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 		Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) {
 			return &rpc.OwnRecord{Name: "web1"}, nil
 		},
+		Level:  func() uint32 { return r.level },
 		Groups: func(context.Context, fleet.CommandID) ([]hosttemplate.Group, error) { return r.groups, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
 			if value, plain := r.plainParameters[name]; plain {

@@ -1,12 +1,14 @@
 // Package hosttemplate renders file templates from a host's values, with text/template. A
-// missing value is an error, and time, memory and output are bounded.
+// missing value is an error unless it is optional, and time, memory and output are bounded.
 package hosttemplate
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"text/template"
 	"text/template/parse"
@@ -48,10 +50,15 @@ func Check(name, text string) error {
 
 // Render executes a template. name appears in errors.
 func Render(ctx context.Context, name, text string, host Host, parameters map[string]any) (string, error) {
+	return RenderItem(ctx, name, text, host, parameters, nil)
+}
+
+// RenderItem is Render for one item of a step that repeats.
+func RenderItem(ctx context.Context, name, text string, host Host, parameters map[string]any, item any) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, maxTime, errLimit)
 	defer cancel()
 
-	v := &values{ctx: ctx, host: host, parameters: parameters}
+	v := &values{ctx: ctx, host: host, parameters: parameters, item: item}
 	t, err := v.parse(name, text)
 	if err != nil {
 		return "", err
@@ -69,13 +76,31 @@ func Render(ctx context.Context, name, text string, host Host, parameters map[st
 func (v *values) parse(name, text string) (*template.Template, error) {
 	t, err := template.New(name).Option("missingkey=error").Funcs(v.functions()).Parse(text)
 	if err != nil {
-		return nil, err
+		return nil, v.explainParseError(name, text, err)
 	}
-	return t, prepare(t.Tree, t.Root, true)
+	v.usedKeys = keysUsedIn(t.Root)
+	return t.Funcs(v.optionalFunctions()), prepare(t.Tree, t.Root, true)
+}
+
+// goFunctions are the functions of text/template that values.functions does not replace, except call.
+var goFunctions = []string{"and", "eq", "ge", "gt", "le", "len", "lt", "ne", "not", "or", "slice"}
+
+// explainParseError lists the functions if an unknown one is all that is wrong with a template.
+func (v *values) explainParseError(name, text string, cause error) error {
+	tree := parse.New(name)
+	tree.Mode = parse.SkipFuncCheck
+	if _, err := tree.Parse(text, "", "", map[string]*parse.Tree{}); err != nil {
+		return cause
+	}
+
+	known := slices.AppendSeq(slices.Clone(goFunctions), maps.Keys(v.functions()))
+	slices.Sort(known)
+	return fmt.Errorf("%w; the functions are %s", cause, strings.Join(known, ", "))
 }
 
 // prepare checks a node, and inserts a write into each loop, so that the limits also stop a loop
-// that prints nothing. atTop is set where the dot still refers to the host's values.
+// that prints nothing. It also rewrites optional keys. atTop is set where the dot still refers to the
+// host's values.
 func prepare(tree *parse.Tree, node parse.Node, atTop bool) error {
 	switch n := node.(type) {
 	case *parse.ListNode:
@@ -91,17 +116,18 @@ func prepare(tree *parse.Tree, node parse.Node, atTop bool) error {
 	case *parse.ActionNode:
 		return prepare(tree, n.Pipe, atTop)
 	case *parse.PipeNode:
-		for _, command := range n.Cmds {
+		for i, command := range n.Cmds {
 			if err := checkSelector(tree, command); err != nil {
 				return err
 			}
 			if err := prepareAll(tree, command.Args, atTop); err != nil {
 				return err
 			}
+			allowMissingInDefault(n, i)
 		}
 	case *parse.FieldNode:
 		if _, known := reflect.TypeFor[*values]().MethodByName(n.Ident[0]); atTop && !known {
-			return errorAt(tree, n, "unknown value .%s; use .Name, .Labels, .Address, .Addresses, .Facts or .Parameters", n.Ident[0])
+			return errorAt(tree, n, "unknown value .%s; use .Name, .Labels, .Address, .Addresses, .Facts, .Parameters or .Item", n.Ident[0])
 		}
 	case *parse.TemplateNode:
 		return errorAt(tree, n, "the actions template and block are not supported")
@@ -121,6 +147,9 @@ func prepareAll(tree *parse.Tree, nodes []parse.Node, atTop bool) error {
 func prepareBranch(tree *parse.Tree, branch *parse.BranchNode, atTop bool) error {
 	if err := prepare(tree, branch.Pipe, atTop); err != nil {
 		return err
+	}
+	if branch.NodeType != parse.NodeRange { // a misspelled list must not look like an empty one
+		allowMissing(branch.Pipe)
 	}
 
 	// The actions range and with change the dot in their body, but not after their else.

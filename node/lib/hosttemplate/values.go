@@ -25,6 +25,8 @@ type values struct {
 	ctx        context.Context //nolint:containedctx // a template cannot pass one
 	host       Host
 	parameters map[string]any
+	item       any             // nil unless the step repeats
+	usedKeys   map[string]bool // the keys that the template names
 
 	name   string // empty until Name has fetched the host's record
 	labels map[string]string
@@ -72,6 +74,13 @@ func (v *values) Facts() (map[string]string, error) {
 
 func (v *values) Parameters() map[string]any { return v.parameters }
 
+func (v *values) Item() (any, error) {
+	if v.item == nil {
+		return nil, errors.New(".Item requires the input forEach")
+	}
+	return v.item, nil
+}
+
 // functions returns the functions that a template can call. Some of them panic on a wrong argument, as
 // in a division by zero or an index out of range. text/template turns such a panic into an error.
 func (v *values) functions() template.FuncMap {
@@ -81,6 +90,7 @@ func (v *values) functions() template.FuncMap {
 		"hosts":     v.hosts,
 		"atLeast":   atLeast,
 		"label":     v.label,
+		"default":   defaultTo,
 		"index":     index,
 		"int":       integer,
 		"add":       arithmetic(func(a, b int64) int64 { return a + b }),

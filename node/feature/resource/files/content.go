@@ -139,6 +139,7 @@ type Values struct {
 	Table     func(ctx context.Context, name string) ([]map[string]string, error)
 	Parameter func(ctx context.Context, name, selector string) (*paramstore.Version, error)
 	Groups    func(ctx context.Context, command fleet.CommandID) ([]hosttemplate.Group, error)
+	Level     func() uint32 // the fleet's feature level, or 0 until a voter has reported it
 }
 
 // templateHost implements hosttemplate.Host.
@@ -146,6 +147,8 @@ type templateHost struct {
 	file      *fileStep
 	permitted string // contains the placeholder of each secret that the template may use
 	tag       markTag
+	text      string // the template
+	readsSeen bool   // checkReadsWereSeen has passed
 }
 
 // Record returns the host's name and labels, which are fetched once for each transaction.
@@ -200,6 +203,10 @@ func (h *templateHost) Groups(ctx context.Context) ([]hosttemplate.Group, error)
 // Parameter returns the value of NAME or NAME:SELECTOR. For a secret, it returns a placeholder
 // instead, and permits its use.
 func (h *templateHost) Parameter(ctx context.Context, name string) (string, error) {
+	if err := h.checkReadsWereSeen(ctx); err != nil {
+		return "", err
+	}
+
 	name, selector, _ := strings.Cut(name, ":")
 	v, err := h.file.tx.actions.Values.Parameter(ctx, name, selector)
 	if err != nil {
