@@ -25,7 +25,11 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 	if v.Features() < entry.DrainLevel {
 		return nil, nil
 	}
-	selectors, err := document.HostSelectors(d, parameters)
+	selectorsOf := document.HostSelectors
+	if v.Features() < entry.TrustLevel {
+		selectorsOf = document.OldHostSelectors
+	}
+	selectors, err := selectorsOf(d, parameters)
 	if err != nil || len(selectors) == 0 {
 		return nil, err
 	}

@@ -16,7 +16,11 @@ func (r *run) checkTemplateReads(b *bound) error {
 		return nil
 	}
 
-	names, err := document.TemplateReads(b.document, b.req.Parameters)
+	readsOf := document.TemplateReads
+	if r.Features() < entry.TrustLevel {
+		readsOf = document.OldTemplateReads // hosts then reject param in the templates that it skips
+	}
+	names, err := readsOf(b.document, b.req.Parameters)
 	if err != nil {
 		return err
 	}
