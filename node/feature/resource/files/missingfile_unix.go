@@ -1,3 +1,5 @@
+//go:build unix
+
 package files
 
 // What a check can say about an edit of a file that does not exist.
