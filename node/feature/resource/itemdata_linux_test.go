@@ -72,7 +72,7 @@ func TestItemInOtherTemplates(t *testing.T) {
 func TestMistakesInItemData(t *testing.T) {
 	const named = `file items: data, path: "@/{{ .Item.name }}", forEach: `
 	for step, want := range map[string]string{
-		named + `[{name: a}, {nmae: b}]`:    "item 2: input path: .Item.name must be",
+		named + `[{name: a}, {nsme: b}]`:    "item 2: input path: .Item.name must be",
 		named + `[{name: a}, {name: ""}]`:   "item 2: input path: .Item.name must be",
 		named + `[{name: a}, {name: ../b}]`: "item 2: input path: .Item.name must be",
 		named + `[{name: a}, {name: a}]`:    "items 1 and 2 have the same path",

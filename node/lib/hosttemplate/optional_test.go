@@ -54,9 +54,9 @@ func TestMisspelledNames(t *testing.T) {
 		`{{ if .Labels.evn }}{{ end }}`:           `no entry for key "evn"`,
 		`{{ if .Itme.root }}{{ end }}`:            "unknown value .Itme",
 		`{{ if .Item.alias_es }}{{ end }}`:        `but has "aliases"`,
-		"\n{{ .Item.nmae | default 1 }}":          `f:2:8: at <has .Item "nmae">: error calling has: map has no key "nmae", but has "name"`,
+		"\n{{ .Item.nsme | default 1 }}":          `f:2:8: at <has .Item "nsme">: error calling has: map has no key "nsme", but has "name"`,
 
-		`{{ range hosts "role=app" "env" }}{{ if .Adress }}{{ end }}{{ end }}`: "can't evaluate field Adress",
+		`{{ range hosts "role=app" "env" }}{{ if .Addr }}{{ end }}{{ end }}`: "can't evaluate field Addr",
 
 		`{{ .Name | to_json }}`: `"to_json" not defined; the functions are add, and, default, div, eq,`,
 		`{{ has .Item "a" }}`:   `"has" not defined`,
