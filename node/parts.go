@@ -76,7 +76,7 @@ func (n *Node) hostParts() []part.Named {
 // plugins returns the built-in plugins and those provided by parts.
 func (n *Node) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
-	playbook.Extend(all, playbook.Host{ID: n.ID(), Record: n.associations.OwnRecord})
+	playbook.Extend(all, playbook.Host{ID: n.ID(), Record: n.associations.RecordFor})
 	maps.Copy(all, webhook.Plugins())
 	for _, p := range n.parts {
 		if p, ok := p.Part.(part.PluginProvider); ok {

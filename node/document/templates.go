@@ -122,7 +122,7 @@ func hostSelectors(texts []string, err error) ([]hosttemplate.Selector, error) {
 // oldTemplatesOf is templatesOf without the templates that release 0.5.0 cannot parse.
 func oldTemplatesOf(d *Document, parameters map[string][]string) ([]string, error) {
 	texts, err := templatesOf(d, parameters)
-	return slices.DeleteFunc(texts, hosttemplate.UsesDefault), err
+	return slices.DeleteFunc(texts, hosttemplate.UsesNewFunctions), err
 }
 
 // templatesOf returns the templates that a command renders on any platform.

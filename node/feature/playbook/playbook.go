@@ -26,8 +26,8 @@ import (
 type Host struct {
 	ID fleet.NodeID
 
-	// Record returns the host's name and labels. If scheduled is set, a stored copy is enough.
-	Record func(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error)
+	// Record returns the host's name and labels for a command or a scheduled run.
+	Record func(ctx context.Context, command fleet.CommandID) (*rpc.OwnRecord, error)
 }
 
 // Extend wraps the plugins that run the scripts of the built-in Ansible documents.
@@ -110,8 +110,7 @@ func (p plugin) environment(ctx context.Context, t *runcmd.Task) ([]string, erro
 		return nil, nil // the playbook is already running, and its result must not depend on the voters
 	}
 
-	scheduled := len(t.Ticket) == 0 // only a command has a ticket
-	record, err := p.host.Record(ctx, scheduled)
+	record, err := p.host.Record(ctx, t.Command)
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 	"fleet/node/system/process"
 )
 
-var web1 = Host{ID: "mi-1", Record: func(context.Context, bool) (*rpc.OwnRecord, error) {
+var web1 = Host{ID: "mi-1", Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) {
 	return &rpc.OwnRecord{Name: "web1", Labels: map[string]string{"role": "web", "site": "eu-1"}}, nil
 }}
 
@@ -119,7 +119,7 @@ func TestEveryPlaySkipped(t *testing.T) {
 // The host cannot learn its labels. It fails instead of skipping the plays of its groups.
 func TestUnknownLabelsFailTheStep(t *testing.T) {
 	const reason = "no quorum"
-	host := Host{Record: func(context.Context, bool) (*rpc.OwnRecord, error) { return nil, errors.New(reason) }}
+	host := Host{Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) { return nil, errors.New(reason) }}
 
 	outcome, _ := runScript(t, host, "AWS-RunAnsiblePlaybook", map[string][]string{"playbook": {"[]"}}, nil)
 

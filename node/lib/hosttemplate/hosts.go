@@ -116,7 +116,7 @@ func (v *values) hosts(selector ...string) (_ []Member, err error) {
 			return group.WithOnlyIPs().Members, nil // voters do that only from feature level 8
 		}
 	}
-	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document and feature level 7", selector)
+	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document and feature level 7, or 8 beside default or atLeast", selector)
 }
 
 // atLeast returns a list of hosts unchanged, or fails the template if it is too short:

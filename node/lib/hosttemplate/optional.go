@@ -37,14 +37,15 @@ func defaultTo(fallback, value any) any {
 	return value
 }
 
-// UsesDefault reports whether a template calls the function default. Release 0.5.0 cannot parse such
+// UsesNewFunctions reports whether a template calls default or atLeast. Release 0.5.0 cannot parse such
 // a template, so its voters see neither the parameters that it reads nor the hosts that it lists.
-func UsesDefault(text string) bool {
+func UsesNewFunctions(text string) bool {
 	functions := new(values).functions()
 	if _, err := template.New("").Funcs(functions).Parse(text); err != nil {
 		return false
 	}
 	delete(functions, "default")
+	delete(functions, "atLeast")
 	_, err := template.New("").Funcs(functions).Parse(text)
 	return err != nil
 }

@@ -58,7 +58,7 @@ func TestMisspelledNames(t *testing.T) {
 
 		`{{ range hosts "role=app" "env" }}{{ if .Addr }}{{ end }}{{ end }}`: "can't evaluate field Addr",
 
-		`{{ .Name | to_json }}`: `"to_json" not defined; the functions are add, and, default, div, eq,`,
+		`{{ .Name | to_json }}`: `"to_json" not defined; the functions are add, and, atLeast, default, div, eq,`,
 		`{{ has .Item "a" }}`:   `"has" not defined`,
 	} {
 		if got, err := renderSite(t, text); err == nil || !strings.Contains(err.Error(), want) {
@@ -67,14 +67,15 @@ func TestMisspelledNames(t *testing.T) {
 	}
 }
 
-// Only a call of default makes a template unreadable for release 0.5.0.
-func TestUsesDefault(t *testing.T) {
+// Only a call of default or atLeast makes a template unreadable for release 0.5.0.
+func TestUsesNewFunctions(t *testing.T) {
 	for text, want := range map[string]bool{
 		`{{ param "/a" | default 1 }}`:                      true,
+		`{{ range hosts "role=app" | atLeast 1 }}{{ end }}`: true,
 		`{{ define "f" }}{{ default 1 2 }}{{ end }}`:        true,
 		`default {{ .Item.default }} {{ param "default" }}`: false,
 	} {
-		if got := UsesDefault(text); got != want {
+		if got := UsesNewFunctions(text); got != want {
 			t.Errorf("%s: got %v, want %v", text, got, want)
 		}
 	}

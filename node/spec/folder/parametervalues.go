@@ -1,13 +1,14 @@
 package folder
 
-// This file reads and writes the Parameters of tasks and associations. A command passes each
+// This file reads the Parameters of tasks and associations. A command passes each
 // parameter as a list of strings, in which a map is JSON text. A file can have plain maps instead:
 //
 //	Parameters:
 //	  Users: [{name: ann}, {name: bob, shell: /bin/bash}]
+//
+// An export writes such maps as JSON text, which clients of every release can read.
 
 import (
-	"encoding/json"
 	"strings"
 
 	"fleet/node/lib/datafile"
@@ -55,38 +56,4 @@ func parameterText(name string, item *value) (string, error) {
 		return strings.ToLower(item.Text), nil // commands pass booleans in lower case
 	}
 	return item.Text, nil
-}
-
-// writtenValues returns the values of a parameter as they are written to a file.
-func writtenValues(values []string) any {
-	written := make([]any, len(values)) // an empty list must not become null
-	for i, text := range values {
-		written[i] = text
-		if survivesAsMap(text) {
-			written[i] = json.RawMessage(text)
-		}
-	}
-
-	if len(written) == 1 {
-		return written[0]
-	}
-	return written
-}
-
-// survivesAsMap reports whether a value is a JSON object that parameterValuesOf reads back from YAML
-// as the same text. Any other spelling, such as one with spaces, would then appear as a change.
-func survivesAsMap(text string) bool {
-	if !strings.HasPrefix(text, "{") || !json.Valid([]byte(text)) {
-		return false
-	}
-
-	// The value is nested as deeply as in a window's file, so that it must also be within the limits there.
-	const before, after = `{"Tasks":[{"Parameters":{"Name":[`, `]}}]}`
-	file := before + text + after
-	asYAML, err := datafile.ToYAML([]byte(file))
-	if err != nil {
-		return false
-	}
-	tree, err := parseTree([]byte(asYAML))
-	return err == nil && string(tree.JSON()) == file
 }

@@ -2,7 +2,6 @@ package folder
 
 import (
 	"reflect"
-	"strings"
 	"testing"
 
 	"fleet/node/lib/testcheck"
@@ -38,7 +37,5 @@ Parameters:
 	if got := again.Association.Parameters; !reflect.DeepEqual(got, want) {
 		t.Errorf("the export has %q, want %q", got, want)
 	}
-	if !strings.Contains(string(exported), "  - name: bob\n") {
-		t.Errorf("got the export\n%s\nwant its maps as YAML", exported)
-	}
+
 }

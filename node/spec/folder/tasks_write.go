@@ -59,7 +59,11 @@ func writtenTaskOf(t *fleet.WindowTask) writtenTask {
 	}
 
 	for name, values := range t.Parameters {
-		w.Parameters[name] = writtenValues(values)
+		if len(values) == 1 {
+			w.Parameters[name] = values[0]
+		} else {
+			w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
+		}
 	}
 	return w
 }

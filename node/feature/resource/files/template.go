@@ -80,9 +80,9 @@ func (h *templateHost) execute(ctx context.Context, name, text string) (string, 
 }
 
 // checkReadsWereSeen fails if the voters may not have compared the template's calls of param with the
-// roles of its sender. Below entry.TrustLevel, they cannot parse a template that calls default.
+// roles of its sender. Below entry.TrustLevel, they cannot parse a template that calls a new function.
 func (h *templateHost) checkReadsWereSeen(ctx context.Context) error {
-	if h.readsSeen || !hosttemplate.UsesDefault(h.text) {
+	if h.readsSeen || !hosttemplate.UsesNewFunctions(h.text) {
 		h.readsSeen = true
 		return nil
 	}
@@ -95,7 +95,7 @@ func (h *templateHost) checkReadsWereSeen(ctx context.Context) error {
 		}
 	}
 	if level() < entry.TrustLevel {
-		return fmt.Errorf("a template with both default and param requires feature level %d; upgrade the voters", entry.TrustLevel)
+		return fmt.Errorf("a template that calls param beside default or atLeast requires feature level %d; upgrade the voters", entry.TrustLevel)
 	}
 	h.readsSeen = true
 	return nil
