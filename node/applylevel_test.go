@@ -26,9 +26,17 @@ func TestApplyBelowChangeLevel(t *testing.T) {
 		defer api.Close()
 
 		attributes := map[string]string{definition.ParameterType: definition.TypeString}
-		items := []*folder.Item{{Type: definition.Parameter, Name: "/a", Content: []byte("1"), Attributes: attributes}}
+		items := []*folder.Item{
+			{Type: definition.Parameter, Name: "/a", Content: []byte("1"), Attributes: attributes},
+			{Type: definition.Parameter, Name: "/b", Content: []byte("2"), Attributes: attributes},
+		}
 		plan, err := folders.Compare(t.Context(), api, "", items, folders.Scope{}, withContents)
 		testcheck.NoError(t, err)
+
+		mistakes, err := plan.AtomicityMistakes(t.Context(), api)
+		if err != nil || len(mistakes) != 1 {
+			t.Errorf("--strict finds the mistakes %v, %v; want one about the old voter", mistakes, err)
+		}
 
 		var warning string
 		testcheck.NoError(t, plan.Commit(t.Context(), api, func(w []fleet.Warning) { warning = w[0].Message }))

@@ -24,24 +24,40 @@ type ChangeGroup struct {
 // also fails with fleet.Conflict if basis no longer holds. It requires feature level 7, and does
 // not call a Reviewer.
 func (c *Client) ApplyChange(ctx context.Context, groups []ChangeGroup, basis fleet.ChangeBasis) error {
+	req, err := c.changeRequest(ctx, groups, basis)
+	if err != nil {
+		return err
+	}
+	return ops.ApplyChange.Call(WithReviewer(ctx, nil), c, req, nil)
+}
+
+// CheckChange returns the error with which ApplyChange would fail before it sends the change, such
+// as ErrChangeTooLarge. It stores nothing.
+func (c *Client) CheckChange(ctx context.Context, groups []ChangeGroup, basis fleet.ChangeBasis) error {
+	_, err := c.changeRequest(ctx, groups, basis)
+	return err
+}
+
+// changeRequest signs a change, and checks its size.
+func (c *Client) changeRequest(ctx context.Context, groups []ChangeGroup, basis fleet.ChangeBasis) (fleet.ApplyChangeRequest, error) {
 	req := fleet.ApplyChangeRequest{Basis: basis}
 	for _, group := range groups {
 		parts, err := c.signParts(ctx, group)
 		if err != nil {
-			return err
+			return req, err
 		}
 		req.Parts = append(req.Parts, parts...)
 	}
 
 	body, err := encode(req)
 	if err != nil {
-		return err
+		return req, err
 	}
 	tooManyParts := len(req.Parts) > entry.MaxChangeParts || entry.RoleParts(req.Parts) > 1
 	if tooManyParts || len(body) > fleet.MaxChangeRequest {
-		return ErrChangeTooLarge
+		return req, ErrChangeTooLarge
 	}
-	return ops.ApplyChange.Call(WithReviewer(ctx, nil), c, req, nil)
+	return req, nil
 }
 
 // signParts splits a group into requests as Define does, and signs each.

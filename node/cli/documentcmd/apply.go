@@ -34,8 +34,11 @@ func ApplyCommand(env *cmdenv.Env) *cli.Command {
 		Name: "apply", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
 runbooks, associations, notifications, recording policies and identity providers in DIR
-(see docs/configure/configuration-as-code.md). All changes take effect at once, or none
-does. Only changed definitions get a new version. "fleet diff DIR" previews the changes.
+(see docs/configure/configuration-as-code.md). Only changed definitions get a new version.
+"fleet diff DIR" previews the changes.
+
+All changes are stored at once, or none is. If they are too large for that, or a voter
+needs an upgrade, they are stored in steps with a warning; --strict stores nothing instead.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change

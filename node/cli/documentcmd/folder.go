@@ -141,6 +141,15 @@ func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folder
 		mistakes = broken
 	}
 
+	if strict {
+		env.Notes(plan.UnpinnedSources)
+		inSteps, err := plan.AtomicityMistakes(c.Context, api)
+		if err != nil {
+			return err
+		}
+		mistakes = append(mistakes, inSteps...)
+	}
+
 	// With --strict --wait, success means that the folder is in effect. That is not true of a pinned
 	// definition, whose "default" label keeps another version in use.
 	if strict && awaitsRollouts {

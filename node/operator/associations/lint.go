@@ -92,6 +92,7 @@ type Draft struct {
 	secrets   []string          // the names of the secrets that the steps read
 	uses      []ssm.Use         // the stored definitions that the command was built from
 	reads     []string          // the parameters that its templates can read
+	unpinned  []string          // the steps that download from Git without naming a commit
 	patches   bool              // a step scans for patches or installs them
 	documents map[string][]byte // by name, including nested ones
 	err       error             // why the document could not be inspected
@@ -162,6 +163,7 @@ func (d *Draft) inspect() error {
 	}
 
 	d.steps = document.Inspect(parsed, req.Parameters)
+	d.unpinned = unpinnedSteps(parsed, req.Parameters)
 	d.secrets, err = document.SecretsOf(parsed, req.Parameters)
 	return err
 }

@@ -24,7 +24,7 @@ import (
 var ErrOutdated = errors.New("the fleet changed during the apply")
 
 // Commit makes all changes at once, and records the new versions in them. If the voters cannot do
-// that, it calls warn and then Apply. Call DeferRemovals first.
+// that, it calls warn and then Apply; AtomicityMistakes predicts that. Call DeferRemovals first.
 func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet.Warning)) error {
 	if len(p.Changes) == 0 {
 		return nil
@@ -35,7 +35,7 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 		return err
 	}
 	if !supported {
-		warn(nonAtomicWarnings("a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"))
+		warn(oldVoters.warnings(storedInSteps))
 		return p.Apply(ctx, api)
 	}
 
@@ -45,7 +45,7 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	}
 	err = api.ApplyChange(ctx, groups, p.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
-		warn(nonAtomicWarnings(err.Error(), "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"))
+		warn(tooLarge.warnings(storedInSteps))
 		return p.Apply(ctx, api)
 	}
 	if err != nil && p.causedByRival(ctx, api, err) {
@@ -62,9 +62,48 @@ func supportsChanges(ctx context.Context, api *client.Client) (bool, error) {
 	return who.FeatureLevel >= entry.ChangeLevel, nil
 }
 
-func nonAtomicWarnings(cause, remedy string) []fleet.Warning {
-	message := cause + ", so definitions are stored in several steps, and hosts can run a mix of old and new ones"
-	return []fleet.Warning{{Message: message, Remedy: remedy}}
+// A transactionLimit is a reason why a plan cannot be stored in one transaction.
+type transactionLimit struct{ cause, remedy string }
+
+var (
+	oldVoters = transactionLimit{"a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"}
+	tooLarge  = transactionLimit{"the change is too large for one transaction", "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"}
+)
+
+// The effects of a transactionLimit.
+const (
+	storedInSteps = "definitions are stored in several steps, and hosts can run a mix of old and new ones"
+	notAtomic     = "the folder cannot be stored all at once"
+)
+
+func (l transactionLimit) warnings(effect string) []fleet.Warning {
+	return []fleet.Warning{{Message: l.cause + ", so " + effect, Remedy: l.remedy}}
+}
+
+// AtomicityMistakes returns why Commit would store the plan in several steps, if it would.
+func (p *Plan) AtomicityMistakes(ctx context.Context, api *client.Client) ([]fleet.Warning, error) {
+	if len(p.Changes) <= 1 {
+		return nil, nil // a single change is one step anyway
+	}
+
+	supported, err := supportsChanges(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	if !supported {
+		return oldVoters.warnings(notAtomic), nil
+	}
+
+	trial := Plan{Changes: slices.Clone(p.Changes)} // changeGroups records the new versions
+	groups, err := trial.changeGroups(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	err = api.CheckChange(ctx, groups, p.basis)
+	if errors.Is(err, client.ErrChangeTooLarge) {
+		return tooLarge.warnings(notAtomic), nil
+	}
+	return nil, err
 }
 
 // changeGroups returns the requests for the plan's changes, in their order.

@@ -104,6 +104,8 @@ type Plan struct {
 	skippedWork []string       // the type and name of each skipped definition that can refer to others
 	denied      []*folder.Item // skipped for lack of permissions
 
+	UnpinnedSources []string `json:"-"` // notes about the associations that follow a Git branch or tag
+
 	Failed       []fleet.Warning         `json:"-"` // about unchanged associations whose last rollout failed
 	Associations []string                `json:"-"` // those in the folder
 	States       []fleet.AssociationView `json:"-"` // of the stored associations, before Apply

@@ -75,6 +75,7 @@ func (p *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {
 		if !grantsChange { // otherwise the plan may add the missing grants
 			p.Mistakes = append(p.Mistakes, drafts[name].MissingGrants()...)
 		}
+		p.UnpinnedSources = append(p.UnpinnedSources, drafts[name].UnpinnedSources()...)
 		for _, note := range drafts[name].ClusterNotes() {
 			p.warnings = append(p.warnings, fleet.Warning{Message: "association " + name + ": " + note})
 		}
