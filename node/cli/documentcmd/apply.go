@@ -55,8 +55,9 @@ run on every online host. An unchanged association does not run again: to check 
 hosts now, use "fleet diff DIR --hosts".
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
-and add --confirm to review the list first. Secrets are never pruned. Documents and
-parameters stay until the folder's associations have been rolled out without them.
+and add --confirm to review the list first. Secrets are never pruned, nor is anything
+outside your roles. Documents and parameters stay until the folder's associations have
+been rolled out without them. To prune the last grant, keep its file with "grants: {}".
 
 Examples:
   fleet apply infra/ --strict --wait

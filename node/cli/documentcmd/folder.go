@@ -201,6 +201,9 @@ func printChanges(env *cmdenv.Env, c *cli.Context, plan *folders.Plan, show func
 	if len(plan.Pinned) > 0 {
 		total += "; " + display.Count(len(plan.Pinned), "definition") + " pinned to another version"
 	}
+	if plan.Foreign > 0 {
+		total += "; " + display.Count(plan.Foreign, "definition") + " outside your roles not pruned"
+	}
 	if plan.Extra > 0 {
 		total += "; " + display.Count(plan.Extra, "definition") + " only in the fleet"
 		if !opt.PrunePath.IsSet(c) {

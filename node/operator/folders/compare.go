@@ -3,7 +3,8 @@ package folders
 // This file builds a Plan by comparing the items of a folder with the definitions that the fleet stores,
 // one type at a time. An item without a definition is created, and one that differs is updated.
 //
-// A type is "managed" if the folder has at least one item of it; only those are pruned (removals.go).
+// A type is "managed" if the folder has at least one item of it, or an empty grants file; only those are
+// pruned (removals.go).
 // A definition is "unreadable" if it has fields that only a newer release knows.
 
 import (
@@ -64,7 +65,7 @@ type folderItems struct {
 // planType plans the changes for one type. It also updates local: it drops the items whose stored
 // version this release cannot read, and converts the others in local.byType.
 func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Type, local *folderItems, prune Scope, contents bool) error {
-	managed := len(local.byType[t.Name]) > 0
+	managed := local.manages(t.Name)
 	if !managed && !prune.on {
 		return nil
 	}
@@ -96,11 +97,16 @@ func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	if err := p.planItems(items, have); err != nil {
 		return err
 	}
+	removable, foreign, err := splitByRoles(ctx, api, t, have.removable(t, items), prune)
+	if err != nil {
+		return err
+	}
 	if managed {
-		p.planRemovals(t, have.removable(t, items), prune)
+		p.Foreign += foreign
+		p.planRemovals(t, removable, prune)
 		p.requireUnchangedCount(api, t, have, prune)
 	} else {
-		p.recordSpared(t, have.removable(t, items), prune)
+		p.recordSpared(t, removable, prune)
 	}
 	return nil
 }

@@ -37,6 +37,9 @@ func isUnsupportedType(typ string, err error) bool {
 
 // check returns the reason why an item cannot be applied, if it is known without the fleet.
 func check(item *folder.Item) error {
+	if item.Type == folder.NoGrants {
+		return nil
+	}
 	if item.Type == folder.Labels {
 		_, err := folder.ParseLabels(item.Content)
 		return err

@@ -129,7 +129,7 @@ func (e *Edit) exportType(ctx context.Context, api *client.Client, typ string, i
 // planLeftovers prunes the items that exist only in the folder, or lists them in e.Extra.
 func (e *Edit) planLeftovers(ctx context.Context, api *client.Client, inFleet map[string]bool, prune Scope) error {
 	for _, item := range e.Folder.Items {
-		if inFleet[item.Key()] {
+		if inFleet[item.Key()] || item.Type == folder.NoGrants {
 			continue
 		}
 		hidden, err := mayBeHidden(ctx, api, item)

@@ -91,6 +91,7 @@ type Plan struct {
 	Changes []Change            `json:"Changes"`
 	Pinned  []definitions.Pin   `json:"Pinned,omitempty"` // versions that the label "default" keeps in use instead of the folder's
 	Extra   int                 `json:"-"`                // number of unpruned definitions of the folder's types that exist only in the fleet
+	Foreign int                 `json:"-"`                // number of those that pruning leaves because the caller's roles do not cover them; not in Extra
 	spared  map[string][]string // names by type that are not pruned because the folder has nothing of that type
 
 	Deferred []DeferredRemoval `json:"Deferred,omitempty"` // see DeferRemovals
@@ -140,8 +141,13 @@ func (p *Plan) Warnings() []fleet.Warning {
 			remain += " and still grant access"
 		}
 
+		listed := folder.Sample(names)
+		if typ == fleet.GrantType { // each one may expose a secret
+			listed = strings.Join(names, ", ")
+		}
+
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, folder.Sample(names)),
+			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, listed),
 			Remedy:  removalAdvice(typ, names),
 		})
 	}
@@ -156,6 +162,8 @@ func removalAdvice(typ string, names []string) string {
 		return "to remove one: fleet snapshot label SNAPSHOT LABEL --remove"
 	case typ == fleet.SnapshotDefaultType:
 		return "to remove it: fleet snapshot default none"
+	case typ == fleet.GrantType:
+		return `to prune them all, keep a file with "kind: grants" and "grants: {}"; or run: fleet param grant rm ` + strings.Join(names, " ")
 	case len(names) > maxListed:
 		return fmt.Sprintf("list them with \"%[1]s ls\" and remove them with \"%[1]s rm NAME...\"", definitions.Command(typ))
 	}

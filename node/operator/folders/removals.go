@@ -1,18 +1,53 @@
 package folders
 
 // This file plans pruning: the removal of the definitions that the fleet stores but the folder lacks.
-// A type of which the folder has no item at all is never pruned.
+// Teams share a fleet, and nothing records which folder a definition came from. So pruning leaves out
+// the types that the folder does not manage, and the definitions that the caller's roles do not cover.
 
 import (
+	"context"
 	"maps"
 	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
+	"fleet/node/spec/policy"
 )
+
+// manages reports whether pruning applies to a type.
+func (f *folderItems) manages(typ string) bool {
+	if typ == fleet.GrantType && len(f.byType[folder.NoGrants]) > 0 {
+		return true
+	}
+	return len(f.byType[typ]) > 0
+}
+
+// splitByRoles drops the definitions that prune covers but the caller's roles do not, and counts them.
+func splitByRoles(ctx context.Context, api *client.Client, t definition.Type, all []fleet.DefinitionView,
+	prune Scope) (removable []fleet.DefinitionView, foreign int, _ error) {
+	if !prune.on || len(all) == 0 {
+		return all, 0, nil
+	}
+	caller, err := targets.AccessOf(ctx, api)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	// Without any permission for grants, the roles do not show which ones belong to this folder. Their
+	// removal must then be denied, or revoking one would appear to succeed.
+	if t.Name == fleet.GrantType && caller.Check(policy.Request{Operation: t.Operation()}, nil) != nil {
+		return all, 0, nil
+	}
+
+	removable = slices.DeleteFunc(slices.Clone(all), func(v fleet.DefinitionView) bool {
+		return prune.covers(v.Name) && caller.Check(policy.Request{Operation: t.Operation(), Name: v.Name}, nil) != nil
+	})
+	return removable, len(all) - len(removable), nil
+}
 
 // removable returns the stored definitions that are not among items, sorted by name. It omits
 // secrets and definitions with files, because a folder cannot bring them back.

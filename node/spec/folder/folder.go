@@ -192,9 +192,13 @@ func parseFile(path, rel string, text []byte) ([]*Item, error) {
 
 // parseListFile reads a file of grants, or else of parameters. It may return items with an error.
 func parseListFile(tree *value, rel string) (items []*Item, err error) {
-	if strings.EqualFold(field(tree, "kind"), kindGrants) {
+	isGrants := strings.EqualFold(field(tree, "kind"), kindGrants)
+	switch {
+	case isGrants && statesNoGrants(tree):
+		items = []*Item{{Type: NoGrants, Name: rel}}
+	case isGrants:
 		items, err = parseGrants(tree)
-	} else {
+	default:
 		items, err = parseParameters(tree)
 	}
 	for _, item := range items {

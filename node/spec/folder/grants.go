@@ -28,11 +28,23 @@ import (
 //	      - label: [role=db]
 const kindGrants = "grants"
 
+// NoGrants is the type of the item for a file with "grants: {}". It is not a definition. It states that
+// the folder manages grants, so that pruning can revoke the last of them.
+const NoGrants = "NoGrants"
+
+// statesNoGrants reports whether a grants file has an explicitly empty map. A missing one could be
+// the result of a bad edit, and is an error.
+func statesNoGrants(tree *value) bool {
+	list := get(tree, kindGrants)
+	onlyKindAndGrants := len(tree.Pairs) == 2 // any other key could be a grant that lost its indentation
+	return onlyKindAndGrants && list != nil && list.Kind == datafile.Map && len(list.Pairs) == 0
+}
+
 // parseGrants parses a grants file.
 func parseGrants(tree *value) ([]*Item, error) {
 	list := get(tree, kindGrants)
 	if list == nil || len(list.Pairs) == 0 {
-		return nil, errors.New("no grants defined: expected a map of paths under grants")
+		return nil, errors.New("no grants defined: expected a map of paths under grants, or {} for none")
 	}
 
 	var items []*Item

@@ -41,7 +41,9 @@ func TestGrants(t *testing.T) {
 		t.Errorf("written and read again: %v, %v", again, err)
 	}
 	for wrong, want := range map[string]string{
-		"kind: grants\n": "no grants defined",
+		"kind: grants\n":                                          "no grants defined",
+		"kind: grants\ngrants:\n":                                 "no grants defined",
+		"kind: grants\ngrants: {}\n/a: {hosts: all}\n":            "no grants defined",
 		"kind: grants\ngrants:\n  /: {hosts: all}\n":              "line 3: cannot grant",
 		"kind: grants\ngrants:\n  /a: {hosts: all, owner: }\n":    "invalid owner",
 		"kind: grants\ngrants:\n  /a: [{hosts: all, owner: x}]\n": "belongs to the whole grant",
