@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -54,6 +55,8 @@ func rowLevel(row any) uint32 {
 
 func appointmentLevel(row *state.Appointment) uint32 {
 	switch {
+	case slices.ContainsFunc(row.Contents, policy.LimitsPackages):
+		return entry.TrustLevel
 	case slices.ContainsFunc(row.Contents, entry.NeedsPersonalAccountLevel):
 		return entry.PersonalAccountLevel
 	case slices.ContainsFunc(row.Contents, entry.NeedsAccessLevel):

@@ -89,7 +89,11 @@ func (s *step) definedRole(item *entry.DefineItemV1, contents [][]byte) (*fleet.
 	if i < 0 { // checkContents accepts a digest of zeros without a content
 		return nil, fleet.Errorf(fleet.Invalid, "role %s has no content", item.Name)
 	}
-	role, err := policy.Parse(item.Name, contents[i])
+	parse := policy.Parse
+	if !s.replay && s.Features() < entry.TrustLevel {
+		parse = policy.ParseAtLevel7
+	}
+	role, err := parse(item.Name, contents[i])
 	if err != nil {
 		return nil, err
 	}

@@ -58,7 +58,7 @@ type AccessRule struct {
 	// A rule that has other limits and no Paths covers no parameters.
 	Paths []string `json:"Paths,omitempty"`
 
-	// Prefixes limits by name which documents, saved targets and compliance rules
+	// Prefixes limits by name which documents, packages, saved targets and compliance rules
 	// can be changed.
 	Prefixes []string `json:"Prefixes,omitempty"`
 

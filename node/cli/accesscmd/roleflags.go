@@ -34,7 +34,7 @@ func rolePutFlags() []cli.Flag {
 		opt.Group.Define("with --account +personal, add each person's account to the host's group `NAME`; repeatable"),
 		opt.Path.Define("cover the stored parameters at or below the path `NAME`, such as /web; repeatable"),
 		opt.AddPath.Define("also allow reading the stored parameters at or below the path `NAME`; repeatable"),
-		opt.Prefix.Define("limit changes of documents, saved targets and rules to names that start with `TEXT`; repeatable"),
+		opt.Prefix.Define("limit changes of documents, packages, saved targets and rules to names that start with `TEXT`; repeatable"),
 		opt.TunnelList.Define("limit sessions to tunnels to `HOST:PORT` or a socket's path; repeatable"),
 		opt.MaxDuration.Define("limit leases and logins with the role to `DURATION`; \"none\" removes the limit"),
 		opt.KillAtExpiry.Define("kill the processes of open sessions at expiry and logout, instead of hanging up"),

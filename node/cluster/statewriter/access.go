@@ -94,11 +94,13 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	return view
 }
 
-// requireAccessLevel rejects a request or role that uses entry.AccessLevel or a personal account,
-// unless all voters support it.
+// requireAccessLevel rejects a request or role that uses entry.AccessLevel, a personal account or
+// limits on DefinePackage, unless all voters support it.
 func (c *Control) requireAccessLevel(ctx context.Context, body []byte) error {
 	level := c.cfg.FSM.Store().Features()
 	switch {
+	case level < entry.TrustLevel && policy.LimitsPackages(body):
+		return c.requireLevel(ctx, entry.TrustLevel)
 	case level < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(body):
 		return c.requireLevel(ctx, entry.PersonalAccountLevel)
 	case level < entry.AccessLevel && entry.NeedsAccessLevel(body):

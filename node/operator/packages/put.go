@@ -79,7 +79,7 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 		return nil, err
 	}
 
-	voters, err := stores.Begin(ctx, api, fleet.PackageType, t)
+	voters, err := stores.BeginFor(ctx, api, fleet.PackageType, s.Name, t)
 	if err != nil {
 		return nil, err
 	}

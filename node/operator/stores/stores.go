@@ -181,6 +181,12 @@ func lostOf(stores []fleet.StoreView) map[string]bool {
 
 // Begin checks that the caller may store definitions of a type, and that enough voters answer.
 func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*OnVoters, error) {
+	const anyName = "" // which only a permission without limits covers
+	return BeginFor(ctx, api, typ, anyName, t)
+}
+
+// BeginFor is Begin for one definition, which a role can allow by the prefix of its name.
+func BeginFor(ctx context.Context, api *client.Client, typ, name string, t Transfer) (*OnVoters, error) {
 	stored, err := definitions.All(ctx, api, typ)
 	if err != nil {
 		return nil, err
@@ -189,7 +195,7 @@ func Begin(ctx context.Context, api *client.Client, typ string, t Transfer) (*On
 	if err != nil {
 		return nil, err
 	}
-	if err := may.Check(policy.Request{Operation: definition.Of(typ).Operation()}); err != nil {
+	if err := may.Check(policy.Request{Operation: definition.Of(typ).Operation(), Name: name}); err != nil {
 		return nil, err
 	}
 	if err := MayUpload(may); err != nil {

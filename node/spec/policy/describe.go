@@ -35,6 +35,8 @@ func (p *permission) String() string {
 		return toRead + p.nameLimit()
 	case p.operation == ReadDocuments && len(p.documents) > 0:
 		return toRead + p.documentNames()
+	case p.operation == DefinePackage && len(p.names) == 0:
+		return text // as in release 0.5.0, whose voters must word a denial alike
 	case p.operation == DefineGrant:
 		text += " for " + p.nameLimit() + " to " + p.hosts()
 	case scope == OnHosts:

@@ -45,6 +45,9 @@ const (
 	// DefineNotification is limited by Prefixes.
 	DefineNotification = "DefineNotification"
 
+	// DefinePackage is limited by Prefixes from feature level 8; see ParseAtLevel7.
+	DefinePackage = "DefinePackage"
+
 	// ActAs permits making a service account the owner of an object.
 	ActAs = "ActAs"
 
@@ -83,12 +86,20 @@ func ScopeOf(operation string) Scope {
 	case ReadParameters, "GetSecrets", "DefineParameter", DefineGrant:
 		return OnPaths
 	case "PutTarget", "DeleteTarget", "DefineDocument", "DefineComplianceRule",
-		DefineWindow, DefineAssociation, DefineRunbook, SignalExecution, DefineNotification:
+		DefineWindow, DefineAssociation, DefineRunbook, SignalExecution, DefineNotification, DefinePackage:
 		return OnNames
 	case ActAs, "CreateLease", "RevokeLease", "CreateOperator", "PutOperator", "DeleteOperator", "DefineRole":
 		return Delegating
 	}
 	return FleetWide
+}
+
+// scopeAtLevel7 is ScopeOf as release 0.5.0 has it.
+func scopeAtLevel7(operation string) Scope {
+	if operation == DefinePackage {
+		return FleetWide
+	}
+	return ScopeOf(operation)
 }
 
 // permission is one operation with the limits that apply to it. An empty limit

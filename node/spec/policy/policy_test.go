@@ -145,7 +145,7 @@ func randomRule(r *rand.Rand, operations []string) fleet.AccessRule {
 				Includes: pick(r, nil, map[string]string{"e": v1}, map[string]string{"e": v2}),
 			})
 		}
-		if checkRule(&rule) == nil {
+		if checkRule(&rule, ScopeOf) == nil {
 			return rule
 		}
 	}

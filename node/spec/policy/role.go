@@ -63,6 +63,27 @@ func Encode(role *fleet.AccessRole) []byte {
 
 // Parse reads and checks the stored form of a role.
 func Parse(name string, content []byte) (*fleet.AccessRole, error) {
+	return parse(name, content, ScopeOf)
+}
+
+// ParseAtLevel7 is Parse for voters below feature level 8, which reject limits on DefinePackage. The
+// roles that it accepts have the same meaning at every level.
+func ParseAtLevel7(name string, content []byte) (*fleet.AccessRole, error) {
+	return parse(name, content, scopeAtLevel7)
+}
+
+// LimitsPackages reports whether the content of a role has a rule that limits DefinePackage.
+func LimitsPackages(content []byte) bool {
+	var role fleet.AccessRole
+	if json.Unmarshal(content, &role) != nil {
+		return false
+	}
+	return slices.ContainsFunc(role.Rules, func(r fleet.AccessRule) bool {
+		return hasLimits(&r) && slices.Contains(r.Operations, DefinePackage)
+	})
+}
+
+func parse(name string, content []byte, scopeOf func(operation string) Scope) (*fleet.AccessRole, error) {
 	invalid := func(format string, args ...any) (*fleet.AccessRole, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", format, args...)
 	}
@@ -89,7 +110,7 @@ func Parse(name string, content []byte) (*fleet.AccessRole, error) {
 		return invalid("the role has %d rules: expected 1 to %d", len(role.Rules), MaxRules)
 	}
 	for i := range role.Rules {
-		if err := checkRule(&role.Rules[i]); err != nil {
+		if err := checkRule(&role.Rules[i], scopeOf); err != nil {
 			return invalid("rule %d: %v", i+1, err)
 		}
 	}
@@ -105,7 +126,7 @@ func Parse(name string, content []byte) (*fleet.AccessRole, error) {
 	return role, nil
 }
 
-func checkRule(r *fleet.AccessRule) error {
+func checkRule(r *fleet.AccessRule, scopeOf func(string) Scope) error {
 	switch {
 	case len(r.Operations) == 0:
 		return errors.New("no Operations specified")
@@ -139,7 +160,7 @@ func checkRule(r *fleet.AccessRule) error {
 			return err
 		}
 	}
-	return checkLimits(r)
+	return checkLimits(r, scopeOf)
 }
 
 func checkDocumentRule(d fleet.DocumentRule) error {
@@ -171,12 +192,12 @@ func checkList(field string, items []string, form func() *regexp.Regexp, expecte
 // A limit is a field that narrows a rule, such as Labels, Paths or Prefixes. Each limit affects only
 // some operations. For example, Labels select hosts, so they would not restrict a rule that only
 // changes parameters.
-func checkLimits(r *fleet.AccessRule) error {
+func checkLimits(r *fleet.AccessRule, scopeOf func(string) Scope) error {
 	has := func(operations ...string) bool {
 		return slices.ContainsFunc(r.Operations, func(word string) bool { return slices.Contains(operations, word) })
 	}
 	hasScope := func(scope Scope) bool {
-		return slices.ContainsFunc(r.Operations, func(word string) bool { return ScopeOf(word) == scope })
+		return slices.ContainsFunc(r.Operations, func(word string) bool { return scopeOf(word) == scope })
 	}
 
 	switch {
@@ -201,7 +222,7 @@ func checkLimits(r *fleet.AccessRule) error {
 	// The rule has limits. It would silently not grant an operation that those limits cannot
 	// narrow (see ruleExpander), so reject such operations here.
 	for _, word := range r.Operations {
-		switch scope := ScopeOf(word); {
+		switch scope := scopeOf(word); {
 		case scope == FleetWide:
 			return fmt.Errorf("%s applies to the whole fleet: put it in a rule without limits", word)
 		case scope == OnPaths && len(r.Paths) == 0:
