@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
@@ -17,14 +16,7 @@ func TestStatePutWithOfflineCanaries(t *testing.T) {
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		if out, _ := w.succeeds(t, "node", "ls", "--status", "ConnectionLost", "-o", "name"); out != "" {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("node02 is still online")
-		}
-	}
+	w.awaitOfflineHost(t)
 	put := []string{"state", "put", "waits", "--node", "node02"}
 	code := w.run(t, append(put, "--", "true")...)
 	if code != cmdenv.ExitSome || !strings.Contains(w.stdout.String(), "has not started; no version is active") || !strings.Contains(w.stderr.String(), "waiting: every host that could be a canary") {

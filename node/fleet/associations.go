@@ -203,6 +203,9 @@ type AssociationHost struct {
 	LastCorrected  Instant    `json:"LastCorrected,omitzero"`
 	Corrections    int        `json:"Corrections,omitempty"` // drift corrections in the last 7 days
 	RecurringDrift bool       `json:"RecurringDrift,omitempty"`
+
+	// Outdated is set if that report is not about the active version with its present documents and values.
+	Outdated bool `json:"Outdated,omitempty"`
 }
 
 // ReleaseAdvice says what to do about hosts that an association has stranded.

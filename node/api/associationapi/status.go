@@ -109,6 +109,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 
 		// The first case that applies decides. A report counts only if no other case does.
 		row := unknownState(d.Name, n, want.severity, report)
+		row.Outdated = reported && want.active != nil && report.Revision != want.active.Revision
 		switch {
 		case stranded:
 			markStranded(&row.AssociationHost, report)

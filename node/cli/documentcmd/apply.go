@@ -65,17 +65,21 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
 or (with --wait) an association is paused or another change replaced this one,
-2 hosts failed (with --wait), 3 no quorum, 4 permission denied,
+2 hosts failed or were offline (with --wait), 3 no quorum, 4 permission denied,
 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: cmdenv.Flags(
 			pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"),
 			confirmFlag(), strictFlag(), noSkipFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
+			[]cli.Flag{cmdenv.Opt.Online.Define("with --wait, list offline hosts instead of counting them as failed")},
 			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, applyFolder)
 }
 
 func applyFolder(env *cmdenv.Env, c *cli.Context) error {
+	if cmdenv.Opt.Online.Get(c) && !opt.Wait.Get(c) {
+		return cmdenv.Usagef("--online requires --wait")
+	}
 	if !opt.Wait.Get(c) {
 		return withPlan(env, c, forApply, apply)
 	}

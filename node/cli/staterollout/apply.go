@@ -180,6 +180,10 @@ func (a *Applied) checkInEffect(name string) error {
 
 // checkHosts names the online hosts on which the active version is not known to be in effect.
 func (a *Applied) checkHosts(v *fleet.AssociationView) error {
+	if err := a.noteOfflineHosts(v); err != nil {
+		return err
+	}
+
 	// Both functions return the hosts that failed or have no result. With Strict, a missing result
 	// is a failure, so AwaitHosts first gives the hosts some time to report.
 	find := associations.Behind

@@ -232,14 +232,14 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 			"older agents count as offline until you upgrade them",
 		})
 	}
-	return cmp.Or(reportStranded(env, c, api, r.AssociationView), rolloutExit(r.AssociationView))
+	return cmp.Or(reportStranded(env, c, api, r.AssociationView), rolloutExit(c, r.AssociationView))
 }
 
 // rolloutExit returns the exit code for a rollout that has ended; see rolloutExits in statecmd.
-func rolloutExit(v *fleet.AssociationView) error {
+func rolloutExit(c *cli.Context, v *fleet.AssociationView) error {
 	rollout := v.Rollout
 	n := rollout.Hosts
-	incomplete := n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
+	incomplete := n.Failed+offlineFailures(c, rollout)+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
 	switch {
 	case incomplete && rollout.Status != fleet.ExecutionCancelled:
 		return cmdenv.ExitError(cmdenv.ExitSome)
