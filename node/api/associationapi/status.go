@@ -164,8 +164,9 @@ func unknownState(name string, n *fleet.Node, severity string, r inventorydb.Ass
 // the inputs of that revision that have changed since its rollout, or is "".
 func statusFromReport(r inventorydb.AssociationReport, active *engine.Active, stale string) (status fleet.SyncStatus, reason string) {
 	succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
+	onlyRedescribed := r.Version < active.Version && r.Revision == active.Revision // such an edit keeps the revision
 	switch {
-	case r.Version != active.Version:
+	case r.Version != active.Version && !onlyRedescribed:
 		return fleet.SyncUnknown, fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
 	case r.Revision != active.Revision:
 		return fleet.SyncUnknown, "the host reports other parameter values or documents than the active ones"

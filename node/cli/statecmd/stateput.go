@@ -182,7 +182,7 @@ func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associat
 	}
 
 	if impact.Repeats {
-		env.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
+		env.Notes([]string{fmt.Sprintf("this change runs %s again, also on the hosts that have already applied it", name)})
 		if env.InTTY {
 			return env.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, display.Count(impact.Hosts, "host")))
 		}

@@ -187,7 +187,7 @@ func (r *run) recordRolloutStart(b *bound, encodedUses []byte) {
 	const revisionDigits = 32
 	version := r.SourceOf(&r.e)
 	revision := fleet.Sum(fmt.Appendf(encodedUses, "%d %s", version.Stamp, version.Content))
-	r.e.Revision = revision.String()[:revisionDigits]
+	r.e.Revision = cmp.Or(r.keptRevision(), revision.String()[:revisionDigits])
 	r.e.Uses = r.uses
 
 	r.e.Status = fleet.ExecutionInProgress
@@ -222,6 +222,8 @@ func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.Exe
 	startedByChange := r.e.Scheduled() && !r.onSchedule // by neither an operator nor the schedule
 
 	switch {
+	case r.isRedescribed():
+		return fleet.ExecutionSuccess, reasonRedescribed, nil
 	case len(hosts) == 0 && !association.IsTargetless(r.association):
 		return fleet.ExecutionSuccess, "no hosts match yet", nil
 	case r.association.ApplyOnlyAtCronInterval && startedByChange:

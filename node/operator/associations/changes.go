@@ -16,6 +16,8 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 const searchedRollouts = 50 // how far back to search for the last successful rollout
@@ -65,9 +67,31 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 	if keepsHosts && !stored.Paused {
 		runsOnce := !association.ScheduleOf(a).Recurs()
 		installsNow := association.Installs(a) && !a.ApplyOnlyAtCronInterval
-		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, stored, a, owner)
+		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, stored, a, owner) && !keepsRevision(ctx, api, stored, a)
 	}
 	return impact
+}
+
+// keepsRevision reports whether the voters would activate a without running it again.
+func keepsRevision(ctx context.Context, api *client.Client, stored *fleet.AssociationView, a *fleet.Association) bool {
+	active, err := Active(ctx, api, stored)
+	if err != nil || !Passed(stored) {
+		return false
+	}
+
+	// Compare the stored forms, in which an empty list and a missing one are the same.
+	content, err := association.Encode(a)
+	if err != nil {
+		return false
+	}
+	edited, err := association.Parse(content)
+	if err != nil || !association.OnlyRedescribed(active, edited) {
+		return false
+	}
+
+	var who fleet.GetCallerIdentityResult
+	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
+	return err == nil && who.FeatureLevel >= entry.TrustLevel
 }
 
 // ClusterNotes returns the notes of ImpactOf about hosts that would be drained together.
