@@ -38,6 +38,9 @@ type Association struct {
 	// change takes effect without a rollout, and missed runs are not made up.
 	ApplyOnlyAtCronInterval bool `json:"ApplyOnlyAtCronInterval,omitempty"`
 
+	// SkipDuringFreeze makes change freezes skip its scheduled runs. Changes are still rolled out.
+	SkipDuringFreeze bool `json:"SkipDuringFreeze,omitempty"`
+
 	ComplianceSeverity string `json:"ComplianceSeverity,omitempty"` // CRITICAL, HIGH, MEDIUM, LOW or INFORMATIONAL
 
 	// These control the rollout of a change. The defaults are one canary, then 10% of the

@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Check, OnlyAtSchedule, PatchScan, Paused, Strict flagdef.Bool
+	Check, OnlyAtSchedule, PatchScan, Paused, SkipDuringFreeze, Strict flagdef.Bool
 
 	Limit, Offset flagdef.Int
 

@@ -26,6 +26,7 @@ func stateFlags() []cli.Flag {
 		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
 		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
 		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
+		opt.SkipDuringFreeze.Define("skip scheduled runs during a change freeze; changes are still rolled out"),
 		opt.Mode.Define("set `MODE` to ssm to keep a failed version active, and to limit scheduled runs too"),
 		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
 		opt.Description.Define("`TEXT` to store with the association"),
@@ -77,6 +78,7 @@ func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) 
 		ScheduleTimezone:        opt.Timezone.Get(c),
 		ScheduleOffset:          opt.Offset.Get(c),
 		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
+		SkipDuringFreeze:        opt.SkipDuringFreeze.Get(c),
 		ComplianceSeverity:      opt.Severity.Get(c),
 		Mode:                    opt.Mode.Get(c),
 	}

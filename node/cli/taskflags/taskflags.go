@@ -288,6 +288,7 @@ var flagOfField = map[string]string{
 	"RunAs":                   "user",
 	"DeliverWithin":           "deliver-within",
 	"ApplyOnlyAtCronInterval": "only-at-schedule",
+	"SkipDuringFreeze":        "skip-during-freeze",
 	"ComplianceSeverity":      "severity",
 	"Mode":                    "mode",
 	"Like":                    "like",

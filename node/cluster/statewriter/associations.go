@@ -38,6 +38,10 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return fleet.Errorf(fleet.Conflict, "a mode or runbook requires feature level %d for an association", entry.AssociationModeLevel).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
+	if hasFreezeField(content) && store.Features() < entry.TrustLevel {
+		return fleet.Errorf(fleet.Conflict, "--skip-during-freeze requires feature level %d", entry.TrustLevel).
+			WithHint("upgrade all voters: fleet upgrade --help")
+	}
 
 	// Only the last KeptVersions versions are stored. While new ones fail their rollouts, an old one
 	// stays active, and must not be pushed out.
@@ -71,6 +75,12 @@ func hasModeFields(content []byte) bool {
 		return false
 	}
 	return fields.Mode != nil || fields.Runbook != nil || fields.TargetParameter != nil
+}
+
+// hasFreezeField is like hasHookFields, for entry.TrustLevel.
+func hasFreezeField(content []byte) bool {
+	var fields struct{ SkipDuringFreeze json.RawMessage }
+	return json.Unmarshal(content, &fields) == nil && fields.SkipDuringFreeze != nil
 }
 
 // checkHandover rejects a new owner who would add hosts to an unchanged association.

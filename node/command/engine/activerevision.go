@@ -26,6 +26,7 @@ type Active struct {
 
 	bound      *bound                 // the resolved document and parameters; nil if Err is set, and for a runbook
 	groups     []hosttemplate.Group   // the hosts that its templates list
+	freezes    association.Freezes    // the periods in which hosts skip its scheduled runs
 	listsHosts bool                   // its templates list hosts, or failed in the attempt
 	permitted  func(*fleet.Node) bool // nil if the owner has no permission on any host
 	job        []byte                 // nil if it depends on the host
@@ -158,12 +159,17 @@ func (r *run) bindJob(a *Active, version *fleet.DefinitionVersion, task *fleet.W
 	}
 	a.listsHosts = a.groups != nil
 
+	a.freezes, err = r.freezesOfJob(a)
+	if err != nil {
+		return err
+	}
+
 	a.bound = b
 	a.permitted = r.permittedHostFilter(a.bound.need)
 
 	// Patch baselines differ between hosts, so Catalog.assign builds a job that needs them.
 	if !commandbuild.NeedsBaselines(b.req) {
-		job := association.Job{Document: b.content, Parameters: b.req.Parameters, RunAs: a.Association.RunAs, Groups: a.groups}
+		job := association.Job{Document: b.content, Parameters: b.req.Parameters, RunAs: a.Association.RunAs, Groups: a.groups, Freezes: a.freezes}
 		a.job = job.Encode()
 		a.Job = fleet.Sum(a.job)
 	}

@@ -200,7 +200,7 @@ func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignm
 		assigned.Problem = truncateReason(err.Error())
 		return assigned, nil
 	}
-	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs, Groups: a.groups}.Encode()
+	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs, Groups: a.groups, Freezes: a.freezes}.Encode()
 	assigned.Job = fleet.Sum(job)
 	return assigned, job
 }

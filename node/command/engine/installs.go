@@ -99,7 +99,7 @@ func (r *run) checkInstalls() error {
 // startObstacle returns the status and reason of a rollout that must not start, or "".
 func (r *run) startObstacle() (fleet.ExecutionStatus, string) {
 	switch {
-	case association.ObeysFreezes(r.association) && r.freezeReason() != "":
+	case r.obeysFreezes() && r.freezeReason() != "":
 		return fleet.ExecutionSkipped, r.freezeReason()
 	case mustStartInTime(r.association) && r.in.Time >= r.e.Due+int64(association.InstallTime):
 		obstacle := cmp.Or(r.in.Obstacle, "it was paused, the fleet had no quorum, or the clocks were changed")

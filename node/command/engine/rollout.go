@@ -209,6 +209,11 @@ func (r *run) passesWithoutRunning(status fleet.ExecutionStatus) bool {
 	if r.followsSSM() && r.association.Schedule == fleet.ScheduleOnce {
 		return false
 	}
+
+	// The skipped run was to retry an interrupted change, which hosts would start as soon as it is active.
+	if !association.ObeysFreezes(r.association) && !isLastActive(r.Rollouts(r.e.Name)) {
+		return false
+	}
 	return r.e.Scheduled() // false if an operator requested the rollout
 }
 

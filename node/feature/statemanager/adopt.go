@@ -98,7 +98,9 @@ func (rec *Reconciler) update(ctx context.Context) error {
 		rec.adopt(agreed.list, held)
 	}
 
+	freezes := rec.files.freezes(agreed.list) // fetchJobs can also have repaired a job of an unchanged list
 	rec.mu.Lock()
+	rec.freezes = freezes
 	for _, voter := range agreed.voters {
 		rec.confirmed[voter] = rec.host.Now()
 	}
@@ -132,8 +134,10 @@ func (rec *Reconciler) adopt(list, held *association.List) {
 	}
 
 	groups := rec.listedHosts(list)
+	freezes := rec.files.freezes(list)
 	rec.mu.Lock()
 	clear(rec.confirmed)
+	rec.freezes = freezes
 	rec.setListLocked(list)
 	rec.followListingsLocked(groups)
 	keep := rec.forgetLocked(held)

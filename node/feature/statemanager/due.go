@@ -53,6 +53,7 @@ type situation struct {
 	boot      string
 	listing   listing // the hosts that the job lists
 	slot      backSlot
+	freezes   association.Freezes
 	now       time.Time
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
@@ -88,7 +89,7 @@ func (s *situation) plan() (next time.Time, unknown string) {
 	}
 
 	if s.Schedule.OnlyAtCron {
-		return s.planNextScheduled(own)
+		return s.skipFrozen(s.planNextScheduled(own))
 	}
 
 	needsResult := own == nil || own.Retry
@@ -132,9 +133,9 @@ func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) 
 	case s.Schedule.Recurs() && listedHostsChanged:
 		return s.afterListChange(own), "the hosts that its templates list have changed"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
-		return s.afterClockChange(own), ""
+		return s.skipFrozen(s.afterClockChange(own), "")
 	}
-	return s.planAfter(own)
+	return s.skipFrozen(s.planAfter(own))
 }
 
 // planAfter is plan for the ordinary case: the next scheduled time after a run, or its retry if
@@ -200,8 +201,13 @@ func (s *situation) missedRollout(own *run) string {
 		return neverRan
 	}
 	if s.Schedule.Recurs() && !own.isOpen() {
-		if due := s.timetable.Due(own.endTime()); !due.IsZero() && s.now.Sub(due) > lateAfter {
-			return overdue
+		due := s.timetable.Due(own.endTime())
+		switch {
+		case due.IsZero() || due.After(s.now):
+		case s.now.Sub(due) > lateAfter:
+			return s.whyMissed(due, overdue)
+		default:
+			return s.whyMissed(due, "") // without a freeze, the run may yet arrive
 		}
 	}
 	return ""
@@ -248,7 +254,7 @@ func (s *situation) planNextScheduled(own *run) (next time.Time, unknown string)
 	lastEnd := own.endTime()
 	due := s.timetable.Next(s.host, s.Name, lastEnd)
 	if missed := !due.IsZero() && !due.After(from); missed {
-		return s.timetable.Next(s.host, s.Name, from), "the host missed the last scheduled run"
+		return s.timetable.Next(s.host, s.Name, from), s.whyMissed(due, "the host missed the last scheduled run")
 	}
 
 	if lastEnd.After(from) && !s.inFuture(own) {
@@ -267,6 +273,7 @@ func (rec *Reconciler) situationLocked(a *association.Assignment) *situation {
 		boot:       rec.boot,
 		listing:    rec.listings[a.Name],
 		slot:       rec.slots[a.Name],
+		freezes:    rec.freezes[a.Name],
 		now:        rec.host.Now().Round(0), // compare by the wall clock only
 		confirmed:  rec.confirmedAtLocked(),
 	}

@@ -95,6 +95,8 @@ type Reconciler struct {
 	reported   []inventoryspec.Association
 	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
+	freezes map[string]association.Freezes // by association, those in its job
+
 	lostRecords map[string]bool // the files of lost records whose associations are not known yet
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat
@@ -155,6 +157,7 @@ func (rec *Reconciler) loadStoredState() {
 		}
 	}
 
+	rec.freezes = rec.files.freezes(list)
 	rec.setListLocked(list)
 	rec.followListingsLocked(rec.listedHosts(list))
 }

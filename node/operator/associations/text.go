@@ -117,6 +117,9 @@ func ScheduleText(a *fleet.Association) string {
 	if a.ApplyOnlyAtCronInterval {
 		text += ", only at these times"
 	}
+	if a.SkipDuringFreeze {
+		text += ", except during freezes"
+	}
 	return text
 }
 

@@ -33,6 +33,7 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	warnings = append(warnings, d.upgradeWarnings(stepsNeeding040, "0.4.0", targets.Before040)...)
 	warnings = append(warnings, d.upgradeWarnings(stepsNeeding050, "0.5.0", targets.Before050)...)
 	warnings = append(warnings, d.hookWarnings()...)
+	warnings = append(warnings, d.freezeWarnings()...)
 
 	// A check is a dry run, which only the document's current version is known to honor.
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
@@ -78,6 +79,19 @@ func (d *Draft) hookWarnings() []fleet.Warning {
 	}
 	return []fleet.Warning{d.warning(hooks[0], "upgrade those hosts first: fleet upgrade --help",
 		"the script %s needs release 0.5.0, so every run will fail on %s", hooks[0], fleet.FewOf(targets.Names(old)))}
+}
+
+// freezeWarnings names the hosts that are too old for SkipDuringFreeze.
+func (d *Draft) freezeWarnings() []fleet.Warning {
+	if !d.a.SkipDuringFreeze || association.RunByVoters(d.a) {
+		return nil
+	}
+	old := d.hostsWhere(targets.Before060)
+	if len(old) == 0 {
+		return nil
+	}
+	return []fleet.Warning{d.warning("SkipDuringFreeze", "upgrade those hosts first: fleet upgrade --help",
+		"skipping runs needs release 0.6.0, so once a freeze is stored, scheduled runs will fail on %s", fleet.FewOf(targets.Names(old)))}
 }
 
 // MissingGrants names the secrets that some hosts have no grant for. It returns nothing if

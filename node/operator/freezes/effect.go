@@ -106,6 +106,9 @@ func (e *Effect) addInstallations(ctx context.Context, api *client.Client, f *fl
 
 		definitions.NoteUnreadable(ctx, fleet.AssociationType, v)
 		a, err := association.Parse(v.Bytes())
+		if err == nil && a.SkipDuringFreeze {
+			e.markMatched(v.Name) // hosts choose the times of its runs, so they are not listed
+		}
 		if err != nil || !association.ObeysFreezes(a) {
 			continue
 		}

@@ -17,3 +17,8 @@ func Before040(n fleet.NodeView) bool { return earlyVersion.MatchString(n.AgentV
 func Before050(n fleet.NodeView) bool {
 	return Before040(n) || strings.HasPrefix(strings.TrimPrefix(n.AgentVersion, "v"), "0.4.")
 }
+
+// Before060 reports whether a host is known to run a release before 0.6.0.
+func Before060(n fleet.NodeView) bool {
+	return Before050(n) || strings.HasPrefix(strings.TrimPrefix(n.AgentVersion, "v"), "0.5.")
+}

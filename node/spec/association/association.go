@@ -60,6 +60,8 @@ func Check(a *fleet.Association) error {
 		return invalid("Targets", "no hosts are selected")
 	case !slices.Contains(Severities, Severity(a)):
 		return invalid("ComplianceSeverity", "invalid value %.40q: expected one of %s", a.ComplianceSeverity, strings.Join(Severities, ", "))
+	case a.SkipDuringFreeze && !ScheduleOf(a).Recurs():
+		return invalid("SkipDuringFreeze", "it requires a rate(...) or cron(...) schedule")
 	case a.Canary != nil && a.CanaryHosts != nil:
 		return invalid("Canary", "specify either a number or CanaryHosts")
 	}

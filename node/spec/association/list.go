@@ -85,6 +85,10 @@ type Job struct {
 	RunAs      string         `msgpack:"u,omitempty"`
 
 	Groups []hosttemplate.Group `msgpack:"g,omitempty"` // the hosts that its templates list
+
+	// Freezes is set only for SkipDuringFreeze. A host before 0.6.0 rejects such a job, and so does not
+	// run it during a freeze either.
+	Freezes Freezes `msgpack:"z,omitempty"`
 }
 
 // Encode returns the bytes of a list.

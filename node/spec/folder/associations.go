@@ -90,6 +90,7 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ScheduleTimezone|Timezone", parseInto(&a.ScheduleTimezone, stringOf)},
 		{"ScheduleOffset|Offset", parseInto(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", parseInto(&a.ApplyOnlyAtCronInterval, boolOf)},
+		{"SkipDuringFreeze", parseInto(&a.SkipDuringFreeze, boolOf)},
 		{"ComplianceSeverity|Severity", parseInto(&a.ComplianceSeverity, stringOf)},
 		{"Mode", parseInto(&a.Mode, stringOf)},
 		{"Before", parseInto(&a.Before, hookOf)},
