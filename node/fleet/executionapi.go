@@ -107,7 +107,8 @@ type ExecutionView struct {
 	Steps []StepView `json:"Steps"`
 
 	// Activated is set if the rollout of an association passed, even with some failed hosts.
-	// Uses names the documents, parameters and baselines that it bound, as NAME:VERSION.
+	// Uses names the documents, parameters and baselines that it bound, as NAME:VERSION. A software
+	// package has the version of its manifest.
 	Activated bool     `json:"Activated,omitempty"`
 	Uses      []string `json:"Uses,omitempty"`
 

@@ -139,7 +139,7 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		view.HostsDropped = e.LeftOut.Dropped
 	}
 	for _, u := range e.Uses {
-		use := fmt.Sprintf("%s:%d", u.Name, u.Version)
+		use := u.Name + ":" + usedVersion(sc.Store.View, u)
 		if sc.SeesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {
 			view.Uses = append(view.Uses, use)
 		}

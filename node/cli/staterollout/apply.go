@@ -82,7 +82,7 @@ func (a *Applied) checkCurrent() error { return a.Plan.CheckCurrent(a.Command.Co
 
 // awaitRollout follows or retries the rollout of one association, unless it needs none.
 func (a *Applied) awaitRollout(name string) error {
-	v, err := associations.State(a.Command.Context, a.API, name)
+	v, err := associations.AwaitedState(a.Command.Context, a.API, name)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (a *Applied) retry(v *fleet.AssociationView) error {
 
 // checkInEffect fails if hosts do not apply an association as its file describes it.
 func (a *Applied) checkInEffect(name string) error {
-	v, err := associations.State(a.Command.Context, a.API, name)
+	v, err := associations.AwaitedState(a.Command.Context, a.API, name)
 	if err != nil {
 		return err
 	}

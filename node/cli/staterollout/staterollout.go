@@ -227,10 +227,8 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 		env.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
 	if rollout.Activated && rollout.Hosts.Offline > 0 && !runByVoters(c, api, r.AssociationView) {
-		env.Notes([]string{
-			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
-			"older agents count as offline until you upgrade them",
-		})
+		env.Notes([]string{"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule"})
+		noteOldAgents(env, c, api, rollout)
 	}
 	return cmp.Or(reportStranded(env, c, api, r.AssociationView), rolloutExit(c, r.AssociationView))
 }

@@ -101,10 +101,20 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 	}
 }
 
+// AwaitedState is State for an association that the caller has stored or started, so its name is correct.
+func AwaitedState(ctx context.Context, api *client.Client, name string) (*fleet.AssociationView, error) {
+	v, err := State(ctx, api, name)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, fleet.Errorf(fleet.NotFound, "association %s was removed while this command waited for it", name).
+			WithHint("hosts keep what they have applied; see who removed it with: fleet audit ls --action DefineAssociation")
+	}
+	return v, err
+}
+
 // stateAfterRejection returns the state of an association with a rollout that ended before it started.
 // The voters' view omits such a rollout, and has the previous one, which may have passed.
 func stateAfterRejection(ctx context.Context, api *client.Client, rollout *fleet.ExecutionView) (*fleet.AssociationView, error) {
-	v, err := State(ctx, api, rollout.Name)
+	v, err := AwaitedState(ctx, api, rollout.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +127,7 @@ func stateAfterRejection(ctx context.Context, api *client.Client, rollout *fleet
 func awaitRollout(ctx context.Context, api *client.Client, name string, version uint32, p Progress) (*fleet.AssociationView, error) {
 	since := time.Now()
 	for {
-		v, err := State(ctx, api, name)
+		v, err := AwaitedState(ctx, api, name)
 		waited := time.Since(since)
 		switch {
 		case err != nil:
