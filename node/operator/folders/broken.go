@@ -10,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // BrokenWork asks the voters for the standing work that could not run, would fail or would match
@@ -54,11 +55,11 @@ var (
 // preview asks a voter about the state after the plan. The error wraps errNoPreview if the voters
 // are too old or the plan too large for that.
 func (p *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewChangesResult, error) {
-	supported, err := supportsChanges(ctx, api)
+	level, err := featureLevel(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	if !supported {
+	if level < entry.ChangeLevel {
 		return nil, fmt.Errorf("%w before they all run 0.5.0", errNoPreview)
 	}
 

@@ -30,13 +30,16 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 		return nil
 	}
 
-	supported, err := supportsChanges(ctx, api)
+	level, err := featureLevel(ctx, api)
 	if err != nil {
 		return err
 	}
-	if !supported {
+	if level < entry.ChangeLevel {
 		warn(oldVoters.warnings(storedInSteps))
 		return p.Apply(ctx, api)
+	}
+	if p.relabelsTooEarly(level) {
+		warn(labelsFirst.warnings(earlierVersionsRun))
 	}
 
 	groups, err := p.changeGroups(ctx, api)
@@ -54,44 +57,58 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	return err
 }
 
-func supportsChanges(ctx context.Context, api *client.Client) (bool, error) {
+func featureLevel(ctx context.Context, api *client.Client) (uint32, error) {
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-		return false, err
+		return 0, err
 	}
-	return who.FeatureLevel >= entry.ChangeLevel, nil
+	return who.FeatureLevel, nil
+}
+
+// relabelsTooEarly reports whether hosts could run an earlier version with labels that it was not written for.
+func (p *Plan) relabelsTooEarly(level uint32) bool {
+	dropsLabel := func(c Change) bool { return c.Type == folder.Labels && c.Labels.dropsValue() }
+	replacesWork := func(c Change) bool {
+		return c.Change == Update && (c.Type == fleet.AssociationType || c.Type == entry.DocumentType)
+	}
+	return level < entry.TrustLevel && slices.ContainsFunc(p.Changes, dropsLabel) && slices.ContainsFunc(p.Changes, replacesWork)
 }
 
 // A transactionLimit is a reason why a plan cannot be stored in one transaction.
 type transactionLimit struct{ cause, remedy string }
 
 var (
-	oldVoters = transactionLimit{"a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"}
-	tooLarge  = transactionLimit{"the change is too large for one transaction", "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"}
+	oldVoters   = transactionLimit{"a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"}
+	labelsFirst = transactionLimit{"a voter runs a release before 0.6.0", "upgrade the voters, or remove the earlier labels in a later commit"}
+	tooLarge    = transactionLimit{"the change is too large for one transaction", "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"}
 )
 
 // The effects of a transactionLimit.
 const (
-	storedInSteps = "definitions are stored in several steps, and hosts can run a mix of old and new ones"
-	notAtomic     = "the folder cannot be stored all at once"
+	storedInSteps      = "definitions are stored in several steps, and hosts can run a mix of old and new ones"
+	earlierVersionsRun = "hosts run the earlier versions of associations with the new labels until the rollouts pass"
+	notAtomic          = "the folder cannot be stored all at once"
 )
 
 func (l transactionLimit) warnings(effect string) []fleet.Warning {
 	return []fleet.Warning{{Message: l.cause + ", so " + effect, Remedy: l.remedy}}
 }
 
-// AtomicityMistakes returns why Commit would store the plan in several steps, if it would.
+// AtomicityMistakes returns why the plan would take effect in several steps, if it would.
 func (p *Plan) AtomicityMistakes(ctx context.Context, api *client.Client) ([]fleet.Warning, error) {
 	if len(p.Changes) <= 1 {
 		return nil, nil // a single change is one step anyway
 	}
 
-	supported, err := supportsChanges(ctx, api)
+	level, err := featureLevel(ctx, api)
 	if err != nil {
 		return nil, err
 	}
-	if !supported {
+	if level < entry.ChangeLevel {
 		return oldVoters.warnings(notAtomic), nil
+	}
+	if p.relabelsTooEarly(level) {
+		return labelsFirst.warnings(earlierVersionsRun), nil
 	}
 
 	trial := Plan{Changes: slices.Clone(p.Changes)} // changeGroups records the new versions
