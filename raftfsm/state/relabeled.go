@@ -34,10 +34,11 @@ func (v View) Relabeled(association string) *Condition {
 	return mark
 }
 
-// activeRevision returns "" if an association has no active revision.
+// activeRevision identifies the active revision of an association, and is "" if it has none. It includes the
+// version, because an edit of only the description keeps the revision.
 func (v View) activeRevision(association string) string {
 	if active := v.Rollouts(association).Active; active != nil {
-		return active.Revision
+		return fmt.Sprint(active.Revision, "/", active.Source)
 	}
 	return ""
 }

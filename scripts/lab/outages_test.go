@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet/scripts/lab"
 )
@@ -103,8 +102,7 @@ func TestCommitsCauseNoOutage(t *testing.T) {
 		`for n in range(1, 5) if f"app{n}" != socket.gethostname())`
 	s.edit(`s/^VERSION = .*/VERSION = "1.1"; `+crashesOnLast+`/`, "files/shop.py")
 	s.apply(2).Has(`3 succeeded, 1 failed`)
-	s.lab.Wait("all hosts to go back", 3*time.Minute, func() bool {
-		return strings.Contains(s.desk.Fleet("state", "show", "app").Stdout, "4 corrected")
-	})
+	s.until(s.desk, "fleet state show app", `(?s)0 failed, 0 unknown`)
+	s.until(s.desk, "for n in 1 2 3 4; do curl -fsS http://app$n:8080; done | grep -c 1.0", "^4")
 	s.wantNoFailedRequest("a release that fails on the last host")
 }
