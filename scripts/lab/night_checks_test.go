@@ -20,14 +20,16 @@ func TestNightQuietServices(t *testing.T) {
 	h.WriteFile("/etc/systemd/system/engine.service", "[Unit]\nRequires=engine.socket\nBindsTo=runtime.service\nAfter=runtime.service\n[Service]\nExecStart=/bin/sleep infinity"+wanted)
 	h.WriteFile("/etc/systemd/system/idle.socket", "[Socket]\nListenStream=/run/idle.sock\n")
 	h.WriteFile("/etc/systemd/system/idle.service", "[Unit]\nRequires=idle.socket\n[Service]\nExecStart=/bin/sh -c 'until test -e /root/idle; do sleep 1; done'"+wanted)
+	h.WriteFile("/etc/systemd/system/each.socket", "[Socket]\nListenStream=/run/each.sock\nAccept=yes\n")
+	h.WriteFile("/etc/systemd/system/each@.service", "[Service]\nExecStart=/bin/true\n")
 	h.WriteFile("/etc/init.d/legacy", "#!/bin/sh\n[ $1 != start ] || { sleep 100000 & echo $! >/run/legacy; }\n")
-	h.Sh("chmod 755 /etc/init.d/legacy; systemctl daemon-reload; systemctl enable --now runtime engine idle; systemctl start legacy").OK()
-	n.publish("script", "lab-secure", "1.1", "systemctl stop runtime; systemctl start runtime; kill $(cat /run/legacy); touch /root/idle")
+	h.Sh("chmod 755 /etc/init.d/legacy; systemctl daemon-reload; systemctl enable --now runtime engine idle; systemctl start legacy each.socket").OK()
+	n.publish("script", "lab-secure", "1.1", "systemctl stop runtime each.socket; systemctl start runtime; kill $(cat /run/legacy); touch /root/idle")
 	const install = "fleet patch install --label cluster=db --canary host2 --yes" + hooks
 	for range 2 { // the second time, the canary has nothing to install
-		n.typed(2, install).Has(`do not run: engine.service \(dead\), legacy.service \(exited\)\n`)
+		n.typed(2, install).Has(`do not run: each.socket \(dead\), engine.service \(dead\), legacy.service \(exited\)\n`)
 	}
-	h.Sh("systemctl restart engine legacy").OK()
+	h.Sh("systemctl restart engine legacy each.socket").OK()
 	n.typed(0, install)
 }
 

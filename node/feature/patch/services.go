@@ -147,6 +147,27 @@ func accepted(oldState, state, oldUnitFile, unitFile string) bool {
 	return true // it was reset or stopped
 }
 
+// adviseOnServices says how to clear the services that are down. unitFiles is from unitFileStates.
+func adviseOnServices(stopped []string, unitFiles map[string]string) string {
+	first := service.ParseProblem(stopped[0])
+	return "start the services that are down and scan again, or go back with fleet patch undo; " +
+		"if one should stay off, say so first: systemctl " + acceptingVerb(first.State, unitFiles[first.Name]) + " " + first.Name
+}
+
+// acceptingVerb returns the command of systemctl after which a service counts as accepted. Masking would
+// always count, but systemd cannot mask a unit whose file is in /etc.
+func acceptingVerb(state, unitFile string) string {
+	switch {
+	case state == "failed":
+		return "reset-failed"
+	case state == service.Dead && unitFile == "enabled":
+		return "disable"
+	case state == service.Dead || state == service.Removed:
+		return "mask"
+	}
+	return "stop"
+}
+
 // unitFileStates returns the UnitFileState of each service in a list of "NAME (STATE)", by name.
 func unitFileStates(ctx context.Context, t *pkgtool.Tools, stopped []string) (map[string]string, error) {
 	units, err := serviceClient(t).ShowAll(ctx, "Id,UnitFileState", serviceNames(stopped))

@@ -13,10 +13,13 @@ type serviceHost struct{ *aptHost }
 
 const dbRunning = "LoadState=loaded ActiveState=active SubState=running UnitFileState=enabled InvocationID=1"
 
+// fakeSystemctl prints the file for its subcommand, and lists no sockets.
+const fakeSystemctl = `[ "$2" = --type=socket ] || cat "${0%/*}/unit-$1"`
+
 // newServiceHost returns a host on which db runs, and has an update that gives it these properties.
 func newServiceHost(t *testing.T, afterUpdate string) serviceHost {
 	h := serviceHost{newAptHost(t, "db 1")}
-	h.write("/systemctl", `cat "${0%/*}/unit-$1"`)
+	h.write("/systemctl", fakeSystemctl)
 	h.program("sh", h.Path("/systemctl"))
 	h.sh("mv usr/local/bin/sh usr/local/bin/systemctl; echo db.service >unit-list-units")
 
@@ -104,4 +107,19 @@ func TestScanWithServiceDownIsNotCompliant(t *testing.T) {
 
 	h.setService(dbRunning)
 	same(t, "compliant once the service is back", h.scan("").Compliant(), true)
+}
+
+func TestAdviceFitsTheStateOfTheService(t *testing.T) {
+	for _, c := range []struct{ stopped, unitFile, want string }{
+		{"a.service (dead)", "enabled", "systemctl disable a.service"},
+		{"a.service (dead)", "static", "systemctl mask a.service"},
+		{"a.service (removed)", "", "systemctl mask a.service"},
+		{"a.service (failed)", "enabled", "systemctl reset-failed a.service"},
+		{"a.service (keeps restarting)", "enabled", "systemctl stop a.service"},
+	} {
+		got := adviseOnServices([]string{c.stopped}, map[string]string{"a.service": c.unitFile})
+		if !strings.HasSuffix(got, c.want) {
+			t.Errorf("%s, %s: got the advice %q, want it to end in %q", c.stopped, c.unitFile, got, c.want)
+		}
+	}
 }

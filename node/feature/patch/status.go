@@ -155,7 +155,7 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	}
 	w.saved.UnitFiles = unitFiles
 	if len(w.report.Stopped) > 0 {
-		w.note("start the services that are down, or mask those that should stay off (systemctl mask --now NAME); then scan again")
+		w.note("%s", adviseOnServices(w.report.Stopped, unitFiles))
 	}
 
 	// After an error or an interruption, the next order must check these services again.

@@ -17,7 +17,7 @@ func TestChecksOutlastCancellation(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "db 1")
 	h.security("db 2")
-	h.write("/systemctl", `cat "${0%/*}/unit-$1"`)
+	h.write("/systemctl", fakeSystemctl)
 	h.program("sh", h.Path("/systemctl"))
 	h.sh("mv usr/local/bin/sh usr/local/bin/systemctl; echo db.service >unit-list-units")
 	service := func(state string) {

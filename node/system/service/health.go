@@ -12,10 +12,10 @@ import (
 )
 
 const healthProperties = "Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transient,Type,Restart," +
-	"BusName,TriggeredBy,BindsTo,ExecMainCode,InvocationID,NRestarts,ActiveEnterTimestampMonotonic"
+	"BusName,Triggers,TriggeredBy,BindsTo,ExecMainCode,InvocationID,NRestarts,ActiveEnterTimestampMonotonic"
 
 // observe returns services by Id, so a name that has become an alias leads to the renamed unit. It
-// also returns the sockets, paths and timers of the inactive ones.
+// also returns the units that start the inactive ones, or that these start.
 func (c Client) observe(ctx context.Context, names []string) (units, triggers map[string]Unit, _ error) {
 	units, err := c.ShowAll(ctx, healthProperties, names)
 	if err != nil {
@@ -25,7 +25,7 @@ func (c Client) observe(ctx context.Context, names []string) (units, triggers ma
 	var triggerNames []string
 	for _, u := range units {
 		if u["ActiveState"] == "inactive" {
-			triggerNames = append(triggerNames, strings.Fields(u["TriggeredBy"])...)
+			triggerNames = append(triggerNames, strings.Fields(u["TriggeredBy"]+" "+u["Triggers"])...)
 		}
 	}
 	triggers, err = c.ShowAll(ctx, "Id,ActiveState", triggerNames)
@@ -40,6 +40,11 @@ func (u Unit) down(triggers map[string]Unit) bool {
 	}
 	if u["ActiveState"] != "inactive" {
 		return true // it has failed, or is between two states
+	}
+
+	// An update may replace a socket by its service, which then listens by itself.
+	if strings.HasSuffix(u["Id"], ".socket") {
+		return triggers[u["Triggers"]]["ActiveState"] != "active"
 	}
 
 	// D-Bus starts its services on demand, and a oneshot service is meant to end.

@@ -48,14 +48,18 @@ type Expectation struct {
 	CountUptime bool
 }
 
-// Expect returns what a coming change must preserve: the services that run now, or wait behind a
-// socket. It leaves out those that are already in a restart loop, and returns them as looping.
+// Expect returns what a coming change must preserve: the sockets that listen, and the services that run
+// or wait behind one. It leaves out those that are already in a restart loop, and returns them as looping.
 func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation, looping []string, _ error) {
 	running, err := c.listUnits(ctx, "service", "running")
 	if err != nil {
 		return e, nil, err
 	}
-	idle, err := c.servicesBehindSockets(ctx)
+	listening, err := c.listUnits(ctx, "socket", "listening")
+	if err != nil {
+		return e, nil, err
+	}
+	idle, err := c.servicesBehind(ctx, listening)
 	if err != nil {
 		return e, nil, err
 	}
@@ -84,15 +88,16 @@ func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation
 			e.Services = append(e.Services, name)
 		}
 	}
+
+	// A socket that starts a service for each connection has no service to watch. An update may remove a
+	// socket on purpose; if that takes a service away, the service is reported.
+	e.Services = append(e.Services, listening...)
+	e.MayVanish = append(e.MayVanish, listening...)
 	return e, looping, nil
 }
 
-// servicesBehindSockets returns the services that are idle, and that a connection would start.
-func (c Client) servicesBehindSockets(ctx context.Context) (idle []string, _ error) {
-	listening, err := c.listUnits(ctx, "socket", "listening")
-	if err != nil {
-		return nil, err
-	}
+// servicesBehind returns the services that are idle, and that a connection to a listening socket would start.
+func (c Client) servicesBehind(ctx context.Context, listening []string) (idle []string, _ error) {
 	sockets, err := c.ShowAll(ctx, "Id,Triggers", listening)
 	if err != nil {
 		return nil, err

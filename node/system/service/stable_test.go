@@ -148,7 +148,7 @@ func TestExpectLeavesOutWhatAChangeCannotPreserve(t *testing.T) {
 
 	testcheck.NoError(t, err)
 	got := fmt.Sprint(e.Services, e.MayVanish, looping)
-	if want := "[crashed-once job just-started steady] [job] [looping]"; got != want {
+	if want := "[crashed-once job just-started steady a.socket] [job a.socket] [looping]"; got != want {
 		t.Errorf("watched, may vanish, looping: got %s, want %s", got, want)
 	}
 }
@@ -157,9 +157,9 @@ func TestExpectLeavesOutWhatAChangeCannotPreserve(t *testing.T) {
 // already broken.
 func TestExpectIncludesServicesBehindSockets(t *testing.T) {
 	for state, want := range map[string]string{
-		deadUnit: "[idle.service]",
-		"LoadState=loaded ActiveState=failed SubState=failed ": "[]",
-		"LoadState=not-found ActiveState=inactive ":            "[]",
+		deadUnit: "[idle.service a.socket]",
+		"LoadState=loaded ActiveState=failed SubState=failed ": "[a.socket]",
+		"LoadState=not-found ActiveState=inactive ":            "[a.socket]",
 	} {
 		systemd := fakeSystemd(map[string]timeline{"idle.service": always(state + "TriggeredBy=a.socket ExecMainCode=0")})
 
@@ -180,6 +180,21 @@ func TestUnstable(t *testing.T) {
 
 	testcheck.NoError(t, err)
 	if want := []Problem{{"young", Unproven}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestStoppedSocketIsDown(t *testing.T) {
+	systemd := fakeSystemd(map[string]timeline{
+		"per-connection.socket": always(deadUnit),
+		"replaced.socket":       always(deadUnit + "Triggers=replaced.service"),
+		"replaced.service":      always(upUnit),
+	})
+
+	got, err := systemd.Unstable(t.Context(), []string{"per-connection.socket", "replaced.socket"}, time.Minute)
+
+	testcheck.NoError(t, err)
+	if want := []Problem{{"per-connection.socket", Dead}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
