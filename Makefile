@@ -21,8 +21,11 @@ export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
 # These packages are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
 # So does less padding between functions.
-NOT_INLINED := cli/... operator/... console gateway/... \
-	feature/patch... feature/resource/... feature/softwarepkg feature/ssologin system/service
+NOT_INLINED := cli/... operator/... console devfleet gateway/... \
+	system/config system/login system/openssh system/outbound system/pkgexport system/pkgmanager system/service \
+	feature/patch... feature/resource/... feature/softwarepkg feature/ssologin feature/upgrade... \
+	feature/notifier feature/oidc feature/personalaccounts feature/s3export feature/sinks feature/snapshots feature/webhook \
+	api/accessapi api/backupapi api/definitionapi api/quorumapi api/secretapi api/sessionapi spec/folder
 SMALL := $(foreach package,$(NOT_INLINED),-gcflags=fleet/node/$(package)=-l)
 GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -funcalign=16 -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
