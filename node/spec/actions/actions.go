@@ -130,7 +130,7 @@ var All = map[string]Descriptor{
 		Choices: map[string][]string{"check": Flag, "state": {"present", "absent", "latest"}, "allowRemovals": Flag},
 	},
 	"fleet:service": {
-		Resource: true, Inputs: []string{"name", "state", "enabled"},
+		Resource: true, Inputs: []string{"name", "state", "enabled", "watchSeconds"},
 		Choices: map[string][]string{"check": Flag, "state": {"running", "stopped", "started"}, "enabled": Flag},
 		Change:  "services", Windows: Tested, MacOS: NeverRun,
 	},

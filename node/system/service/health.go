@@ -92,13 +92,21 @@ func (u Unit) runID() string {
 // longAgo is the age of a start whose time is unknown.
 const longAgo = time.Duration(math.MaxInt32) * time.Second
 
-// sinceRestart returns how long ago a service got its runID.
-func (u Unit) sinceRestart() time.Duration {
+// Uptime returns how long a unit has been running. It is very long if that is unknown, or the unit is not running.
+func (u Unit) Uptime() time.Duration {
 	microseconds, err := strconv.ParseInt(u["ActiveEnterTimestampMonotonic"], 10, 64)
-	if err != nil || !u.Running() || (u.onDemand() && !u.restartedBySystemd()) {
+	if err != nil || !u.Running() {
 		return longAgo
 	}
 	return max(0, monotonicNow()-time.Duration(microseconds)*time.Microsecond)
+}
+
+// sinceRestart returns how long ago a service got its runID.
+func (u Unit) sinceRestart() time.Duration {
+	if u.onDemand() && !u.restartedBySystemd() {
+		return longAgo
+	}
+	return u.Uptime()
 }
 
 // restartedBySystemd reports whether the current run of a service follows an automatic restart.

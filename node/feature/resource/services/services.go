@@ -58,6 +58,9 @@ func (m *Manager) Ensure(ctx context.Context, s *converge.Step) error {
 	if runtime.GOOS == "linux" {
 		return m.ensureUnit(ctx, s, name, goal)
 	}
+	if _, watches := s.Step.Inputs["watchSeconds"]; watches {
+		return errors.New("input watchSeconds requires systemd")
+	}
 	if IsAgent(name) && (goal.Stop || goal.Disable) {
 		return fmt.Errorf("%s: %w", s.Subject, errOwnService)
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -20,8 +21,10 @@ import (
 const (
 	agentUnit = "fleet.service"
 
-	serviceSettle = 3 * time.Second // how long a started service must stay up
-	serviceWait   = time.Minute     // for a start or stop that is already in progress
+	serviceSettle = 10 * time.Second // how long a service must have run without a restart, by default
+	crashSettle   = time.Minute      // the same after systemd has restarted it, which may be a crash loop
+	maxSettle     = time.Hour
+	serviceWait   = time.Minute // for a start or stop that is already in progress
 )
 
 // SystemdRuns reports whether systemd manages the host.
@@ -36,7 +39,7 @@ func Systemd(s *converge.Step) service.Client { return s.Read }
 // ShowUnit returns the properties of a unit that the actions use.
 func ShowUnit(ctx context.Context, s *converge.Step, name string) (service.Unit, error) {
 	u, err := Systemd(s).Show(ctx, "Id,LoadState,ActiveState,SubState,Result,Type,RemainAfterExit,NRestarts,"+
-		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf,Job", name)
+		"InvocationID,ActiveEnterTimestampMonotonic,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf,Job", name)
 	if err == nil && (u["Id"] == "" || u["ActiveState"] == "") {
 		err = fmt.Errorf("systemctl reported no state for %s", name)
 	}
@@ -45,8 +48,9 @@ func ShowUnit(ctx context.Context, s *converge.Step, name string) (service.Unit,
 
 // unitStep is the unit of one step.
 type unitStep struct {
-	step *converge.Step
-	unit service.Unit
+	step   *converge.Step
+	unit   service.Unit
+	settle time.Duration // how long it must have run without a restart
 }
 
 // ensureUnit makes one pass over a systemd unit.
@@ -54,7 +58,12 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 	if !m.SystemdRuns() {
 		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
 	}
-	v := &unitStep{step: s}
+	settle, err := settleTime(s)
+	if err != nil {
+		return err
+	}
+
+	v := &unitStep{step: s, settle: settle}
 	if err := v.load(ctx, name); err != nil {
 		return v.wrap(err)
 	}
@@ -84,6 +93,21 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 		return v.start(ctx)
 	}
 	return nil
+}
+
+// settleTime returns the input watchSeconds, or its default.
+func settleTime(s *converge.Step) (time.Duration, error) {
+	text, err := s.Text("watchSeconds")
+	if err != nil || text == "" {
+		return serviceSettle, err
+	}
+
+	limit := int(maxSettle.Seconds())
+	seconds, err := strconv.Atoi(strings.TrimSpace(text))
+	if err != nil || seconds < 1 || seconds > limit {
+		return 0, fmt.Errorf("input watchSeconds: invalid value %.40q: expected a number from 1 to %d", text, limit)
+	}
+	return time.Duration(seconds) * time.Second, nil
 }
 
 // isMissingInCheckMode reports whether, in check mode, the unit to enable or start does not exist. That

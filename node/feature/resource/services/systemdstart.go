@@ -72,10 +72,7 @@ func (s *unitStep) start(ctx context.Context) error {
 	}
 
 	if s.unit.Running() && !s.hasQueuedJob(ctx, "stop") {
-		if n := s.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
-			return s.wrap(s.checkStaysUp(ctx))
-		}
-		return nil
+		return s.wrap(s.checkStaysUp(ctx)) // it may have just started, or be between two crashes
 	}
 
 	if err := s.prepare(ctx); err != nil {
@@ -117,20 +114,41 @@ func (s *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
 	return s.load(ctx, s.unit["Id"])
 }
 
-// checkStaysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
-func (s *unitStep) checkStaysUp(ctx context.Context) error {
+// timeToProve returns how much longer a running unit must run to count as stable. That is not positive for
+// a unit without a process, such as a timer.
+func (s *unitStep) timeToProve() time.Duration {
+	if path.Ext(s.unit["Id"]) != ".service" || s.unit["SubState"] == "exited" {
+		return 0
+	}
+
+	settle := s.settle
+	if n := s.unit["NRestarts"]; n != "" && n != "0" {
+		settle = max(settle, crashSettle)
+	}
+	return settle - s.unit.Uptime()
+}
+
+// checkStaysUp fails unless the unit runs, and is stable by the same test as after patching. It waits only
+// if the unit has started recently.
+func (s *unitStep) checkStaysUp(ctx context.Context) (err error) {
 	first := s.unit
-	if first.Running() {
-		if err := s.loadAfter(ctx, serviceSettle); err != nil {
+	var unstable []service.Problem
+	if rest := s.timeToProve(); first.Running() && rest > 0 {
+		unstable, err = Systemd(s.step).AwaitStable(ctx, service.Expectation{Services: []string{first["Id"]}, Period: rest})
+		if err != nil {
+			return err
+		}
+		if err := s.load(ctx, first["Id"]); err != nil {
 			return err
 		}
 	}
 
-	// Each start gets a new InvocationID, so an unchanged one rules out a restart in between.
 	problem := "the service did not stay running: " + s.unit.String()
 	switch {
-	case s.unit.Running() && s.unit["InvocationID"] == first["InvocationID"]:
+	case s.unit.Running() && len(unstable) == 0:
 		return nil
+	case s.unit["SubState"] == "exited":
+		problem = "the service did not stay running: its process has exited"
 	case !s.unit.Stopped():
 		problem = "the service did not stay running: it keeps restarting"
 	case !first.Running() && s.unit["ConditionResult"] == "no":
@@ -142,8 +160,8 @@ func (s *unitStep) checkStaysUp(ctx context.Context) error {
 // IsJob reports whether u is a oneshot unit that never stays active.
 func IsJob(u service.Unit) bool { return u["Type"] == "oneshot" && u["RemainAfterExit"] != "yes" }
 
-// CheckStaysUp fails unless u is running, and keeps running for a few seconds without a restart.
+// CheckStaysUp fails unless u is running, and keeps running for some seconds without a restart.
 func CheckStaysUp(ctx context.Context, s *converge.Step, u service.Unit) error {
-	v := &unitStep{step: s, unit: u}
+	v := &unitStep{step: s, unit: u, settle: serviceSettle}
 	return v.checkStaysUp(ctx)
 }
