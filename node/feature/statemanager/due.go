@@ -58,6 +58,8 @@ type situation struct {
 	confirmed time.Time // when k voters last confirmed the list; may be zero
 }
 
+const reasonUndoing = "the host is undoing a change that was not activated"
+
 // noNextRun is the planned time of an association that this host will not start.
 var noNextRun time.Time
 
@@ -129,7 +131,7 @@ func (s *situation) planRepeat(last, own *run) (next time.Time, unknown string) 
 	case s.needsSlot() && !s.slot.held:
 		return noNextRun, s.waitForSlot()
 	case s.Schedule.Recurs() && ranOtherRevision:
-		return s.now, "the host is undoing a change that was not activated"
+		return s.now, reasonUndoing
 	case s.Schedule.Recurs() && listedHostsChanged:
 		return s.afterListChange(own), "the hosts that its templates list have changed"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):

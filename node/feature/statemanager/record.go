@@ -82,6 +82,16 @@ func (r *record) last() *run {
 	return &r.Runs[len(r.Runs)-1]
 }
 
+// lastEnded returns the newest run that has ended, or nil.
+func (r *record) lastEnded() *run {
+	for i := range slices.Backward(r.Runs) {
+		if !r.Runs[i].isOpen() {
+			return &r.Runs[i]
+		}
+	}
+	return nil
+}
+
 // lastOf returns the newest run of a revision that has ended, or nil.
 func (r *record) lastOf(revision string) *run {
 	if r == nil {

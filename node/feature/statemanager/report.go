@@ -90,6 +90,12 @@ func (s *situation) row() inventoryspec.Association {
 		return row
 	}
 
+	// The same holds until the run that applies the assigned revision again has ended.
+	if s.record.lastEnded().Revision != s.Revision {
+		row.Reason = reasonUndoing
+		return row
+	}
+
 	row.Status = string(result.Status)
 	row.Reason = result.Reason
 	row.Since = time.Unix(0, result.Since.Nanos())

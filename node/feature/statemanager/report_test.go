@@ -11,6 +11,8 @@ import (
 func TestStatusAfterFailedRollout(t *testing.T) {
 	active := ended("own", -time.Hour, fleet.SyncInSync)
 	failed := ended("new", -time.Minute, fleet.SyncFailed)
+	open := ended("own", 0, "")
+	open.Ended = 0
 
 	for name, test := range map[string]struct {
 		schedule string
@@ -20,6 +22,8 @@ func TestStatusAfterFailedRollout(t *testing.T) {
 		"not reached":         {once, []run{active}, fleet.SyncInSync},
 		"failed here":         {once, []run{active, failed}, fleet.SyncFailed},
 		"failed elsewhere":    {once, []run{active, ended("new", -time.Minute, fleet.SyncCorrected)}, fleet.SyncUnknown},
+		"going back":          {fleet.ScheduleBoot, []run{active, failed, open}, fleet.SyncUnknown},
+		"repeating":           {fleet.ScheduleBoot, []run{active, open}, fleet.SyncInSync},
 		"until the next boot": {fleet.ScheduleBoot, []run{active, failed}, fleet.SyncFailed},
 		"after the next boot": {fleet.ScheduleBoot, []run{failed, ended("own", 0, fleet.SyncInSync)}, fleet.SyncInSync},
 	} {
