@@ -296,12 +296,15 @@ func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
 // writeSkipped writes the runs that a freeze skips, or why they could not be determined.
 func writeSkipped(w io.Writer, effect *freezes.Effect, effectErr error) {
 	fmt.Fprintln(w)
-	switch {
-	case effectErr != nil:
+	if effectErr != nil {
 		display.WriteProperties(w, "skipped runs", "unknown: "+effectErr.Error())
-	case len(effect.Skipped) == 0:
+		return
+	}
+	if len(effect.Skipped) == 0 && len(effect.Associations) == 0 {
 		fmt.Fprintln(w, "No scheduled runs will be skipped.")
-	default:
+	}
+
+	if len(effect.Skipped) > 0 {
 		t := display.NewTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
 		for _, s := range effect.Skipped {
 			runs := fmt.Sprint(len(s.Runs))
@@ -313,5 +316,8 @@ func writeSkipped(w io.Writer, effect *freezes.Effect, effectErr error) {
 			t.Add(s.Window, runs, s.Runs[0].Format(window.TimeLayout), last)
 		}
 		t.Write(w)
+	}
+	if len(effect.Associations) > 0 {
+		fmt.Fprintln(w, "These associations skip their scheduled runs:", strings.Join(effect.Associations, ", "))
 	}
 }

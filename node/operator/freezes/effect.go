@@ -26,6 +26,9 @@ const MaxSkipped = 100
 type Effect struct {
 	Skipped   []Skipped // by window
 	Unmatched []string  // patterns of the freeze that match no window
+
+	// Associations have SkipDuringFreeze. Hosts choose the times of their runs, so Skipped omits them.
+	Associations []string
 }
 
 // Skipped is the future scheduled runs of one window that a freeze covers.
@@ -107,7 +110,10 @@ func (e *Effect) addInstallations(ctx context.Context, api *client.Client, f *fl
 		definitions.NoteUnreadable(ctx, fleet.AssociationType, v)
 		a, err := association.Parse(v.Bytes())
 		if err == nil && a.SkipDuringFreeze {
-			e.markMatched(v.Name) // hosts choose the times of its runs, so they are not listed
+			e.markMatched(v.Name)
+			if len(Remaining(f, now)) > 0 {
+				e.Associations = append(e.Associations, v.Name)
+			}
 		}
 		if err != nil || !association.ObeysFreezes(a) {
 			continue
