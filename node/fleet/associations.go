@@ -213,7 +213,7 @@ type AssociationHost struct {
 
 // ReleaseAdvice says what to do about hosts that an association has stranded.
 func ReleaseAdvice(association, hosts string) string {
-	return "return it to service by hand, then run: fleet state run " + association + " --release " + hosts
+	return "store a working version that has it as the canary, or return it to service by hand and run: fleet state run " + association + " --release " + hosts
 }
 
 // DescribeAssociationRunsRequest asks an online host for its recent runs of an association.
