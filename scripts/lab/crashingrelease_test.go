@@ -39,12 +39,11 @@ func TestCrashLoopFailsRollout(t *testing.T) {
 		h.WriteFile("/root/app/app.yaml", fmt.Sprintf(releaseOfApp, lifetime, inputs))
 		return h.Fleet("apply", "/root/app", "--wait")
 	}
-	release("infinity", "").OK()
+	release("infinity", "watchSeconds: 1").OK()
 
-	release("8", "").Want(2).Has("rolled back: .*keeps restarting")
+	// The only host is the canary, so it is watched for longer than others.
+	release("15", "").Want(2).Has("rolled back: .*keeps restarting")
 	h.Sh("systemctl is-active app && grep infinity /etc/systemd/system/app.service").OK()
-
-	release("15", "watchSeconds: 30").Want(2).Has("keeps restarting")
 
 	// A loop that begins later is noticed by the next run, which changes nothing.
 	h.WriteFile("/etc/systemd/system/other.service", "[Service]\nExecStart=/bin/sleep 15\nRestart=always\n")

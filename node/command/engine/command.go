@@ -67,10 +67,8 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 	if err != nil {
 		return err
 	}
-	if r.association != nil {
-		mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
-		b.req.Parameters[document.Association] = mark.Values()
-	}
+	const forCanaries = false
+	r.markRollout(b, forCanaries)
 
 	if stopRounds(step, earlier, len(hosts)) {
 		return nil // the earlier rounds failed or were canceled, and step has the reason
@@ -102,6 +100,16 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 	step.Command = id
 	r.attachCommand(task, step, b, command, hosts)
 	return nil
+}
+
+// markRollout tells hosts which revision a command applies, if it belongs to an association.
+func (r *run) markRollout(b *bound, forCanaries bool) {
+	if r.association == nil {
+		return
+	}
+	mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
+	mark.Canary = forCanaries && r.Features() >= entry.TrustLevel
+	b.req.Parameters[document.Association] = mark.Values()
 }
 
 // hasSeveralCommands reports whether a step's command is one of several between which the task

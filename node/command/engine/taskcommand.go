@@ -81,6 +81,7 @@ func (r *run) canaryCommand(
 	}
 
 	const forCanaries = true
+	r.markRollout(b, forCanaries)
 	earlier := r.tally(task.Name)
 	b.req.Comment = r.comment(step)
 	setRateControl(&limits, b, forCanaries, earlier.hosts+len(canaries))

@@ -57,6 +57,7 @@ type Task struct {
 
 	Siblings Siblings
 	Resumed  bool // the step started a process before the agent restarted
+	Canary   bool // the host is among the first to try a change of an association
 
 	// NoReboot is set when a Transactional step runs again without the reboot that it asked for, and says why.
 	NoReboot string

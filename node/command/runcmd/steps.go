@@ -11,6 +11,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 )
 
 // This file runs the steps of a document. stepprocess.go starts their processes.
@@ -232,6 +233,7 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 	operator := r.known[key].operator
 	r.mu.Unlock()
 
+	mark, _ := association.MarkOf(j.parameters[document.Association])
 	return &Task{
 		Command:   key.Command,
 		Attempt:   key.Attempt,
@@ -240,6 +242,7 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 		Number:    i,
 		Siblings:  seq.siblings,
 		Resumed:   seq.past != nil && hasEntries(keeperDir),
+		Canary:    mark.Canary,
 		Operator:  operator,
 		Account:   j.account,
 		Env:       j.env,

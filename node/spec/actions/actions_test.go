@@ -53,7 +53,7 @@ func TestDescriptorsMatchBuiltins(t *testing.T) {
 		for _, s := range doc.Steps {
 			d := actions.All[s.Action]
 			got, want := slices.Sorted(maps.Keys(s.Inputs)), append([]string{"check"}, d.Inputs...)
-			stepOnly := map[string][]string{"Fleet-File": {"source", "template", "verify", "health", "diff"}, "Fleet-User": {"removeGroups"}}[name]
+			stepOnly := map[string][]string{"Fleet-File": {"source", "template", "verify", "health", "diff"}, "Fleet-User": {"removeGroups"}, "Fleet-Service": {"watchSeconds"}}[name]
 			want = slices.DeleteFunc(want, func(input string) bool { return slices.Contains(stepOnly, input) })
 			if slices.Sort(want); d.Resource && !slices.Equal(got, want) {
 				t.Errorf("%s sets the inputs %q, want %q", name, got, want)

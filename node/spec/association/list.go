@@ -207,10 +207,19 @@ type Mark struct {
 	Name     string
 	Version  uint32
 	Revision string
+	Canary   bool // the host is a canary; set from feature level 8
 }
 
+const canaryValue = "canary"
+
 // Values returns the values of the command's parameter document.Association.
-func (m Mark) Values() []string { return []string{m.Name, fmt.Sprint(m.Version), m.Revision} }
+func (m Mark) Values() []string {
+	values := []string{m.Name, fmt.Sprint(m.Version), m.Revision}
+	if m.Canary {
+		values = append(values, canaryValue)
+	}
+	return values
+}
 
 // MarkOf is the reverse of Values. The mark is meaningful only if ok is true.
 func MarkOf(values []string) (_ Mark, ok bool) {
@@ -218,5 +227,6 @@ func MarkOf(values []string) (_ Mark, ok bool) {
 		return Mark{}, false
 	}
 	version, err := strconv.ParseUint(values[1], 10, 32)
-	return Mark{Name: values[0], Version: uint32(version), Revision: values[2]}, err == nil
+	canary := slices.Contains(values[3:], canaryValue)
+	return Mark{Name: values[0], Version: uint32(version), Revision: values[2], Canary: canary}, err == nil
 }

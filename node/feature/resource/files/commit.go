@@ -21,9 +21,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 
 	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/services"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 )
@@ -112,7 +114,23 @@ func (tx *transaction) commit(ctx context.Context) error {
 	// If the change broke a running service, the guard delays the next attempt. A check that was
 	// merely canceled is no evidence of that.
 	err = tx.checkHealth(ctx)
+	if err == nil {
+		err = tx.watchRestarted(ctx)
+	}
 	return guard.DisruptionIf(service.running && ctx.Err() == nil, err)
+}
+
+// watchRestarted fails if the systemd service that the transaction has restarted does not stay up. It does
+// not watch after a change that can cut the host off, because the guard must test that without delay.
+func (tx *transaction) watchRestarted(ctx context.Context) error {
+	s := tx.restartedBy
+	if s == nil || tx.job || tx.network || runtime.GOOS != "linux" {
+		return nil
+	}
+	if err := services.CheckStaysUp(ctx, s.step, s.service.unit); err != nil {
+		return fmt.Errorf("%s: %w", s.service, err)
+	}
+	return nil
 }
 
 // dropServiceUndo removes the commands of undoAfterCrash, so that a rollback only restores the files
@@ -142,6 +160,9 @@ func (tx *transaction) reload(ctx context.Context, s *fileStep, wasRunning bool)
 	interrupted, err := s.service.apply(ctx, s)
 	if err != nil {
 		return guard.DisruptionIf(wasRunning && interrupted && ctx.Err() == nil, err)
+	}
+	if interrupted {
+		tx.restartedBy = s
 	}
 	return nil
 }

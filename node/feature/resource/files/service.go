@@ -175,7 +175,7 @@ func (f fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 	case !interrupted: // nginx can accept a reload, and yet keep its old configuration
 		err = checkReloaded()
 	case !services.IsJob(before): // a job is expected to exit
-		err = services.CheckStaysUp(ctx, s.step, after)
+		err = services.CheckStarted(ctx, s.step, after)
 	}
 	if err != nil {
 		cause := s.tx.journalCause(ctx, s, began)

@@ -25,6 +25,8 @@ type transaction struct {
 	steps   []*fileStep
 	starter *converge.Step // the next step, if it starts the service
 
+	restartedBy *fileStep // the step whose reload or restart has interrupted the service
+
 	network   bool     // a changed file can cut the host off
 	protected bool     // the guard rolls the changes back if they fail
 	newUnit   bool     // the service did not exist before

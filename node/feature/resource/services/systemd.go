@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -21,10 +20,7 @@ import (
 const (
 	agentUnit = "fleet.service"
 
-	serviceSettle = 10 * time.Second // how long a service must have run without a restart, by default
-	crashSettle   = time.Minute      // the same after systemd has restarted it, which may be a crash loop
-	maxSettle     = time.Hour
-	serviceWait   = time.Minute // for a start or stop that is already in progress
+	serviceWait = time.Minute // for a start or stop that is already in progress
 )
 
 // SystemdRuns reports whether systemd manages the host.
@@ -58,7 +54,7 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 	if !m.SystemdRuns() {
 		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
 	}
-	settle, err := settleTime(s)
+	settle, err := settleTime(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -93,21 +89,6 @@ func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string,
 		return v.start(ctx)
 	}
 	return nil
-}
-
-// settleTime returns the input watchSeconds, or its default.
-func settleTime(s *converge.Step) (time.Duration, error) {
-	text, err := s.Text("watchSeconds")
-	if err != nil || text == "" {
-		return serviceSettle, err
-	}
-
-	limit := int(maxSettle.Seconds())
-	seconds, err := strconv.Atoi(strings.TrimSpace(text))
-	if err != nil || seconds < 1 || seconds > limit {
-		return 0, fmt.Errorf("input watchSeconds: invalid value %.40q: expected a number from 1 to %d", text, limit)
-	}
-	return time.Duration(seconds) * time.Second, nil
 }
 
 // isMissingInCheckMode reports whether, in check mode, the unit to enable or start does not exist. That

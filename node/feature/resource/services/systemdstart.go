@@ -114,54 +114,5 @@ func (s *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
 	return s.load(ctx, s.unit["Id"])
 }
 
-// timeToProve returns how much longer a running unit must run to count as stable. That is not positive for
-// a unit without a process, such as a timer.
-func (s *unitStep) timeToProve() time.Duration {
-	if path.Ext(s.unit["Id"]) != ".service" || s.unit["SubState"] == "exited" {
-		return 0
-	}
-
-	settle := s.settle
-	if n := s.unit["NRestarts"]; n != "" && n != "0" {
-		settle = max(settle, crashSettle)
-	}
-	return settle - s.unit.Uptime()
-}
-
-// checkStaysUp fails unless the unit runs, and is stable by the same test as after patching. It waits only
-// if the unit has started recently.
-func (s *unitStep) checkStaysUp(ctx context.Context) (err error) {
-	first := s.unit
-	var unstable []service.Problem
-	if rest := s.timeToProve(); first.Running() && rest > 0 {
-		unstable, err = Systemd(s.step).AwaitStable(ctx, service.Expectation{Services: []string{first["Id"]}, Period: rest})
-		if err != nil {
-			return err
-		}
-		if err := s.load(ctx, first["Id"]); err != nil {
-			return err
-		}
-	}
-
-	problem := "the service did not stay running: " + s.unit.String()
-	switch {
-	case s.unit.Running() && len(unstable) == 0:
-		return nil
-	case s.unit["SubState"] == "exited":
-		problem = "the service did not stay running: its process has exited"
-	case !s.unit.Stopped():
-		problem = "the service did not stay running: it keeps restarting"
-	case !first.Running() && s.unit["ConditionResult"] == "no":
-		problem = "it exited at once, or a start condition is not met"
-	}
-	return fmt.Errorf("%s (see journalctl -u %s)", problem, first["Id"])
-}
-
 // IsJob reports whether u is a oneshot unit that never stays active.
 func IsJob(u service.Unit) bool { return u["Type"] == "oneshot" && u["RemainAfterExit"] != "yes" }
-
-// CheckStaysUp fails unless u is running, and keeps running for some seconds without a restart.
-func CheckStaysUp(ctx context.Context, s *converge.Step, u service.Unit) error {
-	v := &unitStep{step: s, unit: u, settle: serviceSettle}
-	return v.checkStaysUp(ctx)
-}
