@@ -35,9 +35,14 @@ type correction struct {
 var corrections = []correction{
 	{script: "patch-report", line: 16, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
 	{script: "patch-report", line: 18, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
+	{script: "snapshot-incomplete", line: 17, text: `stdout 'the available fixes are installed; .* --canary 0 --max-errors 100%$'`, reason: gapIsNoError},
+	{script: "snapshot-incomplete", line: 23, text: `stdout '--canary 0 --max-errors 100%$'`, reason: gapIsNoError},
 }
 
-const newServicesColumn = "the CSV did not mention a service that is down; it has a trailing column for that"
+const (
+	newServicesColumn = "the CSV did not mention a service that is down; it has a trailing column for that"
+	gapIsNoError      = "a gap in a snapshot stopped the rollout, and the advice was to turn off its safeguards"
+)
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.
