@@ -531,7 +531,10 @@ func (h *simHost) cancel(req *rpc.CancelRequest) *rpc.DeliverResponse {
 	delete(h.staged, signed.Command)
 	h.accepted[signed.Command] = true
 	c := h.f.store().Command(signed.Command)
-	h.results[signed.Command] = h.f.result(c, h.n, func(r *ticket.Result) { r.State = fleet.Cancelled })
+	h.results[signed.Command] = h.f.result(c, h.n, func(r *ticket.Result) {
+		r.State = fleet.Cancelled
+		r.Started = 0 // by this, the voters tell it from a command that was killed
+	})
 	return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: h.results[signed.Command]}
 }
 
