@@ -17,7 +17,7 @@ untrue     | an interrupted association run is in sync | node/feature/statemanag
 lost       | a new version forgets an earlier pause    | raftfsm/definitions.go             | s/ slices.Clone(old.Labels),/ nil,/
 second     | a voter reboots while another is down     | node/agent/rebootguard/rebootguard.go | s/-len(names) > len(voters)/-len(names) >= len(voters)/
 due        | a missed window counts as skipped         | node/command/engine/engine.go      | s/r.setFinalStatus(fleet.ExecutionMissed,/r.setFinalStatus(fleet.ExecutionSkipped,/
-mixed      | apply stores a commit piece by piece      | node/operator/folders/commit.go    | s/if !supported {/if supported {/
+mixed      | apply stores a commit piece by piece      | node/operator/folders/commit.go    | s/if level < entry.ChangeLevel {/if level >= entry.ChangeLevel {/
 relabeled  | an old version runs with new labels       | node/command/engine/catalog.go     | s/case a.Relabeled:/case false:/
 '
 
