@@ -26,13 +26,17 @@ const (
 
 // defaultSettle returns how long a step's unit must have run, unless the step says otherwise.
 func defaultSettle(ctx context.Context, s *converge.Step) time.Duration {
-	// A step with a short timeout must not fail only because its host is a canary.
+	// The watch must not make a step exceed a short timeout, so it leaves the step some seconds.
 	deadline, limited := ctx.Deadline()
-	hasTime := !limited || time.Until(deadline) > canarySettle+serviceSettle
-	if s.Canary && hasTime {
+	fits := func(settle time.Duration) bool { return !limited || time.Until(deadline) > settle+2*quickSettle }
+
+	switch {
+	case s.Canary && fits(canarySettle):
 		return canarySettle
+	case fits(serviceSettle):
+		return serviceSettle
 	}
-	return serviceSettle
+	return quickSettle
 }
 
 // settleTime returns the input watchSeconds, or its default.
@@ -50,14 +54,16 @@ func settleTime(ctx context.Context, s *converge.Step) (time.Duration, error) {
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// timeToProve returns how much longer a running unit must run to count as stable. That is not positive for
-// a unit without a process, such as a timer.
+// timeToProve returns how much longer a running unit must run to count as stable. It can be negative.
 func (s *unitStep) timeToProve() time.Duration {
-	if path.Ext(s.unit["Id"]) != ".service" || s.unit["SubState"] == "exited" {
+	if s.unit["SubState"] == "exited" { // it stays active without a process
 		return 0
 	}
 
 	settle := s.settle
+	if path.Ext(s.unit["Id"]) != ".service" { // a socket, timer or path fails at once, or not at all
+		settle = quickSettle
+	}
 	if n := s.unit["NRestarts"]; n != "" && n != "0" {
 		settle = max(settle, crashSettle)
 	}
