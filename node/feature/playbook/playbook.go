@@ -60,7 +60,7 @@ var adaptScript = strings.NewReplacer(
 // releasedScripts returns the scripts that adaptScript applies to.
 var releasedScripts = sync.OnceValue(func() (scripts []string) {
 	for _, name := range []string{"AWS-ApplyAnsiblePlaybooks", "AWS-RunAnsiblePlaybook"} {
-		content, _, _ := document.Builtin(name)
+		content, _, _ := document.Builtin(name) // it is part of the binary, so it exists and parses
 		if d, err := document.Parse(content); err == nil {
 			scripts = append(scripts, scriptOf(&d.Steps[len(d.Steps)-1]))
 		}
