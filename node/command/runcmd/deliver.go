@@ -135,6 +135,12 @@ func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.Operato
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: prepareErr.Error()}
 	}
 
+	// Its client would wait in vain, because the connection ends with this agent.
+	if r.onlyAttended(j) && r.blocksAttended() {
+		const reason = "this host is about to restart its agent or reboot: try again in a few minutes"
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
+	}
+
 	if err := r.checkSpace(j); err != nil {
 		// Refuse now instead of letting the command time out. There is no space to journal the refusal.
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}

@@ -30,6 +30,13 @@ func (r *Runner) dismissal() <-chan struct{} {
 	return r.dismissed
 }
 
+// blocksAttended reports whether the second phase has begun.
+func (r *Runner) blocksAttended() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.attendedBlocked
+}
+
 // acquireExclusive implements Task.Exclusive. It waits until the calling command is the only one
 // running. Once only attended steps remain, it dismisses them.
 func (r *Runner) acquireExclusive(ctx context.Context) (release func(), err error) {

@@ -197,3 +197,36 @@ func TestExclusiveTimeout(t *testing.T) {
 	close(end)
 	h.reports(t, 3)
 }
+
+// Once sessions have been dismissed, a new one is refused at once. Its client would otherwise wait
+// for a connection that ends with the agent.
+func TestSessionIsRefusedBeforeRestart(t *testing.T) {
+	w := newWorld(time.Now())
+	alone, restart := make(chan struct{}), make(chan struct{})
+	plugins := StandardPlugins()
+	plugins["test:serve"] = servedFunc{func(context.Context, *Task) Outcome { return Outcome{State: fleet.Success} }}
+	plugins["test:upgrade"] = pluginFunc(func(ctx context.Context, task *Task) Outcome {
+		release, err := task.Exclusive(ctx)
+		if err != nil {
+			return Outcome{State: fleet.Failed, Reason: err.Error()}
+		}
+		defer release()
+		close(alone)
+		<-restart
+		return Outcome{State: fleet.Success}
+	})
+	h := w.newHost(t, t.TempDir(), func(c *Config) { c.Plugins = plugins })
+	h.start()
+	defer close(restart)
+	order := func(n int, action string) Delivery {
+		return w.delivery(w.order(n, `{"schemaVersion":"2.2","mainSteps":[{"action":"`+action+`","name":"s","inputs":{}}]}`, nil))
+	}
+	h.deliver(t, order(1, "test:upgrade"))
+	<-alone
+
+	answer := h.deliver(t, order(2, "test:serve"))
+
+	if answer.State != Refused {
+		t.Errorf("the session's delivery got state %v (%q), want Refused", answer.State, answer.Reason)
+	}
+}
