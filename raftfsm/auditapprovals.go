@@ -95,11 +95,7 @@ func (s *step) addCommandApprovals() {
 			continue
 		}
 
-		approval := ApprovalOfCommand(s.View, c)
-		r.SetDetail(fleet.DetailApprovalID, approval.ExecutionId)
-		r.SetDetail(fleet.DetailApprovalRole, approval.Role)
-		r.SetDetail(fleet.DetailApprovalReason, approval.Reason)
-		r.SetDetail(fleet.DetailApprovedBy, approval.ApprovedBy)
+		ApprovalOfCommand(s.View, c).AddTo(&r.Activity)
 	}
 }
 
@@ -107,7 +103,7 @@ func (s *step) addCommandApprovals() {
 // Of several, it returns the most recent.
 func ApprovalOfCommand(v state.View, c *fleet.Command) fleet.CommandApproval {
 	if c.Execution == "" {
-		return approvalOfLease(v, signingLease(v, c))
+		return ApprovalOfLease(v, signingLease(v, c))
 	}
 
 	row := v.Execution(c.Execution)
@@ -124,7 +120,7 @@ func ApprovalOfCommand(v state.View, c *fleet.Command) fleet.CommandApproval {
 	if v.ExecutionStarter(c.Execution) == "" {
 		return fleet.CommandApproval{}
 	}
-	return approvalOfLease(v, requestingLease(v, &row.Execution))
+	return ApprovalOfLease(v, requestingLease(v, &row.Execution))
 }
 
 // signingLease returns the lease that sent a command, or nil.
@@ -150,8 +146,8 @@ func lastApprovedStep(e *fleet.Execution) (step int, found bool) {
 	return roleStep, e.Role != ""
 }
 
-// approvalOfLease returns the approval that yielded a lease. l may be nil.
-func approvalOfLease(v state.View, l *state.Lease) fleet.CommandApproval {
+// ApprovalOfLease returns the approval that yielded a lease. l may be nil.
+func ApprovalOfLease(v state.View, l *state.Lease) fleet.CommandApproval {
 	if l == nil || l.Execution == "" {
 		return fleet.CommandApproval{}
 	}

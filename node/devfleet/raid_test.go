@@ -232,6 +232,10 @@ func byAgent() map[string][]attack {
 			func(r *raid, _ endpoint) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil
 			})}},
+		rpc.MethodReportGroups.Name: {{"of no personal account", refusedByMember, unary(rpc.MethodReportGroups,
+			func(r *raid, _ endpoint) (*rpc.GroupUseReport, error) {
+				return &rpc.GroupUseReport{Uses: []rpc.GroupUse{{Session: r.order.id}}}, nil
+			})}},
 		rpc.MethodRecord.Name: {{"of no session of its own", refusedByMember, unary(rpc.MethodRecord,
 			func(r *raid, _ endpoint) (*rpc.RecordRequest, error) {
 				return &rpc.RecordRequest{Command: r.order.id, Sealed: []byte("x")}, nil

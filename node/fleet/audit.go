@@ -38,6 +38,11 @@ const (
 	ActionExecution    = "Execution"     // a run of a window, or a rollout, changed its status
 	ActionStep         = "ExecutionStep" // a step of an execution changed its status
 
+	// A session or background jobs of a personal account can use groups, such as sudo, that the
+	// session's own first line does not show at this time. Hosts report these.
+	ActionStartGroupUse = "StartGroupUse"
+	ActionEndGroupUse   = "EndGroupUse"
+
 	ActionPatchReport    = "PatchReport"
 	ActionWindowUpcoming = "WindowUpcoming"
 
@@ -68,6 +73,9 @@ const (
 	DetailPerson         = "Person"         // the person behind a command or execution, if it is not Operator
 	DetailClaimedAddress = "ClaimedAddress" // the client of a gateway or console; voters cannot verify it
 )
+
+// DetailJobs is set if a line about the use of groups concerns background jobs, not an open session.
+const DetailJobs = "BackgroundJobs"
 
 // RootOperator stands for the root key where an operator's name is expected.
 const RootOperator = "(root-key)"

@@ -30,3 +30,11 @@ type CommandApproval struct {
 
 // IsZero lets encoders omit a missing approval.
 func (a CommandApproval) IsZero() bool { return a == CommandApproval{} }
+
+// AddTo adds the approval to the audit line of something that it allowed.
+func (a CommandApproval) AddTo(line *Activity) {
+	line.SetDetail(DetailApprovalID, a.ExecutionId)
+	line.SetDetail(DetailApprovalRole, a.Role)
+	line.SetDetail(DetailApprovalReason, a.Reason)
+	line.SetDetail(DetailApprovedBy, a.ApprovedBy)
+}

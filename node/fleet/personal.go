@@ -3,7 +3,12 @@ package fleet
 import (
 	"cmp"
 	"fmt"
+	"time"
 )
+
+// GroupUseRepeat is how often a host repeats ActionStartGroupUse while the use lasts, so that a search
+// needs to look back only that far.
+const GroupUseRepeat = 24 * time.Hour
 
 // Personal stands for the caller's personal account, in AccessRule.Accounts and in the RunAs of a
 // session. No real account can have this name, because /etc/passwd reserves a leading plus sign.

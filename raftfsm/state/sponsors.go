@@ -26,9 +26,14 @@ func (v View) Sponsor(kind entry.Kind, object string, now int64) (*fleet.Operato
 	if err != nil {
 		return nil, err
 	}
-	l := v.Lease(p.Key)
-	if l == nil || l.Name != p.Operator {
-		return v.Principal(p.Operator, p.Key) // the signer is an operator
+	return v.SponsorOf(p.Operator, p.Key, now)
+}
+
+// SponsorOf is like Sponsor, for the signer with this name and key.
+func (v View) SponsorOf(name fleet.OperatorName, key fleet.KeyID, now int64) (*fleet.Operator, error) {
+	l := v.Lease(key)
+	if l == nil || l.Name != name {
+		return v.Principal(name, key) // the signer is an operator
 	}
 
 	holder, err := v.holderUntilEnd(l, now)

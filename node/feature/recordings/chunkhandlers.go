@@ -19,6 +19,7 @@ import (
 func (k *Store) Answer(s *rpc.Server) {
 	k.registerSummaryHandlers(s)
 	rpc.MethodRecord.Handle(s, k.handleRecord)
+	rpc.MethodReportGroups.Handle(s, k.handleReportGroups)
 	rpc.MethodCopyRecord.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RecordRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, k.appendChunk(req)
 	})
@@ -45,6 +46,9 @@ func (k *Store) handleReadRecord(_ context.Context, _ identity.Peer, head []byte
 // A session ends when its operator loses permission, and the host learns of that from these answers.
 // If it has no output to send, it polls with an empty chunk.
 func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.RecordRequest) (*rpc.RecordResponse, error) {
+	if req.Held != nil {
+		return k.answerHeld(ctx, peer.Node, req)
+	}
 	if len(req.Sealed) == 0 {
 		return k.answerPoll(ctx, peer.Node, req.Command)
 	}
@@ -80,9 +84,24 @@ func (k *Store) answerPoll(ctx context.Context, host fleet.NodeID, session fleet
 	store := k.host.Store().Snapshot()
 	terms, err := SessionTerms(store.View, command, k.host.Now().UnixNano())
 	if !IsRevoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
-		return nil, fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled)
+		return nil, errKilled()
 	}
 	return terms, cmp.Or(err, catchUpErr)
+}
+
+// answerHeld answers whether a personal account may keep what a session gave it. That does not need the
+// session's command, which a busy fleet deletes after an hour.
+func (k *Store) answerHeld(ctx context.Context, host fleet.NodeID, req *rpc.RecordRequest) (*rpc.RecordResponse, error) {
+	// A voter that is behind might not know the signer yet, and would take them for revoked.
+	if err := k.catchUp(ctx); err != nil {
+		return nil, err
+	}
+
+	store := k.host.Store().Snapshot()
+	if command := store.Command(req.Command); command != nil && wasKilled(store, command) {
+		return nil, errKilled()
+	}
+	return heldTerms(store.View, host, req.Held, k.host.Now().UnixNano())
 }
 
 // acceptChunk stores a chunk on this voter and on one other.

@@ -13,6 +13,8 @@ import (
 // protocol, so it must not change.
 const killNotice = "the session was killed"
 
+func errKilled() error { return fleet.Errorf(fleet.Denied, killNotice).Because(fleet.SessionKilled) }
+
 // IsKilled reports whether err is a voter's answer that an operator killed the session.
 func IsKilled(err error) bool {
 	return fleet.KindOf(err) == fleet.Denied && fleet.SessionKilled.In(err)

@@ -18,6 +18,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
+	"fleet/node/lib/quota"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
@@ -49,6 +50,8 @@ type Store struct {
 	index index
 	used  atomic.Int64 // bytes of all files; changes while mu is held
 
+	groupUses *quota.Limiter[fleet.NodeID]
+
 	mu   sync.Mutex                 // held while a file is written; guards last
 	last map[fleet.CommandID]uint32 // next chunk number of each recently written session
 }
@@ -60,6 +63,8 @@ func NewStore(h Host) *Store {
 		note:  func(a fleet.Activity) { h.Notes().Add(a) },
 		index: index{host: h},
 		last:  map[fleet.CommandID]uint32{},
+
+		groupUses: quota.New[fleet.NodeID](groupUseRate, maxReportingHosts),
 	}
 }
 

@@ -38,47 +38,91 @@ func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordRespons
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return nil, err
 	}
-	need := policy.Request{
-		Operation: policy.StartSession,
-		Host:      v.Host(c.Targets[0]),
-		Account:   policy.Account(c.RunAs),
-		Tunnels:   parameters[policy.TunnelsParameter],
+	session := sessionAccess{
+		signer:  signerOf(v, c),
+		account: c.AccountName(),
+		grant:   c.Personal,
+		need: policy.Request{
+			Operation: policy.StartSession,
+			Host:      v.Host(c.Targets[0]),
+			Account:   policy.Account(c.RunAs),
+			Tunnels:   parameters[policy.TunnelsParameter],
+		},
 	}
+	return session.terms(v, now)
+}
 
-	operator, problem := sessionOperator(v, c, now)
-	reason, cause := accessLossReason(operator, problem, need, now)
-	if cause != fleet.SessionRevoked && c.Personal != nil {
-		if group := policy.Of(operator).MissingGroup(*need.Host, c.Personal.Groups); group != "" {
+// heldTerms is like SessionTerms, for the processes and groups of a personal account on a host.
+func heldTerms(v state.View, host fleet.NodeID, held *rpc.HeldAccess, now int64) (*rpc.RecordResponse, error) {
+	session := sessionAccess{
+		signer:  held.Signer,
+		account: held.Grant.Account.Name,
+		grant:   &held.Grant,
+		need:    policy.Request{Operation: policy.StartSession, Host: v.Host(host), Account: policy.Account(fleet.Personal)},
+	}
+	terms, err := session.terms(v, now)
+
+	// Replacing a voter suspends leases whose holders have lost nothing. An inconclusive answer makes
+	// the host warn them, and leaves them time to log in again before their jobs are killed.
+	if _, problem := session.operator(v, now); IsExpired(err) && fleet.LeaseOutdated.In(problem) {
+		return nil, fleet.Errorf(fleet.Unavailable, "%v", problem)
+	}
+	return terms, err
+}
+
+// sessionAccess is the access on which a session depends.
+type sessionAccess struct {
+	signer  rpc.Signer
+	need    policy.Request
+	account string              // its name on the host
+	grant   *fleet.AccountGrant // nil unless the account is personal
+}
+
+func (s sessionAccess) terms(v state.View, now int64) (*rpc.RecordResponse, error) {
+	operator, problem := s.operator(v, now)
+	reason, cause := accessLossReason(operator, problem, s.need, now)
+	if cause != fleet.SessionRevoked && s.grant != nil {
+		if group := policy.Of(operator).MissingGroup(*s.need.Host, s.grant.Groups); group != "" {
 			reason = "their roles no longer give the group " + group
 			cause = fleet.SessionRevoked
 		}
 	}
 	if cause != "" {
-		return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", c.Operator, revocation, c.AccountName(), reason).Because(cause)
+		return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", s.signer.Name, revocation, s.account, reason).Because(cause)
 	}
 
-	if operator.Until == 0 { // the access does not expire
-		return &rpc.RecordResponse{Personal: c.Personal}, nil
+	terms := &rpc.RecordResponse{Personal: s.grant}
+	if s.grant != nil {
+		terms.Signer = s.currentSigner(v, operator, now)
 	}
-	return &rpc.RecordResponse{
-		Left:     time.Duration(operator.Until - now),
-		Kill:     policy.KillsAtExpiry(operator),
-		Login:    operator.Login != nil,
-		Personal: c.Personal,
-	}, nil
+	if operator.Until != 0 {
+		terms.Left = time.Duration(operator.Until - now)
+		terms.Kill = policy.KillsAtExpiry(operator)
+		terms.Login = operator.Login != nil
+	}
+	return terms, nil
 }
 
-// sessionOperator returns the operator of a session, and why their key no longer works, if so. It
+// currentSigner returns the signer by which a host asks about this access next time. Expired logins
+// are deleted after a while, so one is replaced by its sponsor, the later login that continues it.
+func (s sessionAccess) currentSigner(v state.View, sponsor *fleet.Operator, now int64) *rpc.Signer {
+	if lease := v.Lease(s.signer.Key); lease != nil && lease.Login != nil && lease.End() <= now {
+		return &rpc.Signer{Name: sponsor.Name, Key: sponsor.Keys[0].ID()}
+	}
+	return &s.signer
+}
+
+// operator returns the operator of a session, and why their key no longer works, if so. It
 // can return both, because the operator's roles then decide how the session ends.
-func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet.Operator, problem error) {
-	operator, problem = v.Sponsor(entry.KindSendCommand, string(c.ID), now)
-	lease := leaseOf(v, c)
+func (s sessionAccess) operator(v state.View, now int64) (operator *fleet.Operator, problem error) {
+	operator, problem = v.SponsorOf(s.signer.Name, s.signer.Key, now)
+	lease := v.Lease(s.signer.Key)
 	loggedOut := lease != nil && lease.Login != nil && lease.Revoked != 0
-	isOperator := func(f *state.FormerOperator) bool { return f.Name == c.Operator }
+	isOperator := func(f *state.FormerOperator) bool { return f.Name == s.signer.Name }
 
 	switch {
 	case fleet.LeaseOutdated.In(problem) && lease != nil:
-		// The lease is suspended although its holder lost nothing, and Sponsor returned no operator.
+		// The lease is suspended although its holder lost nothing, and SponsorOf returned no operator.
 		// Build one from the current roles, which decide between a hangup and a kill.
 		operator = v.WithRules(lease.Holder(), state.Present)
 		if lease.Login == nil {
@@ -87,7 +131,7 @@ func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet
 		}
 	case problem != nil && slices.ContainsFunc(v.FormerOperators(), isOperator):
 		problem = errors.New("the operator was removed")
-	case problem == nil && loggedOut: // Sponsor treats a logout as an expiry, without an error
+	case problem == nil && loggedOut: // SponsorOf treats a logout as an expiry, without an error
 		problem = errLoggedOut
 	}
 	return operator, problem
@@ -102,14 +146,14 @@ func errUnknownSession() error {
 	return fleet.Errorf(fleet.NotFound, text).Because(fleet.SessionExpired)
 }
 
-// leaseOf returns the lease (temporary access) whose key signed a command, or nil.
-func leaseOf(v state.View, c *fleet.Command) *state.Lease {
+// signerOf returns who signed a command. Without a signed request, its key is one that nobody has.
+func signerOf(v state.View, c *fleet.Command) rpc.Signer {
 	if r := v.Request(entry.KindSendCommand, string(c.ID)); r != nil {
 		if p, err := identity.ParseProof(r.Proof); err == nil {
-			return v.Lease(p.Key)
+			return rpc.Signer{Name: p.Operator, Key: p.Key}
 		}
 	}
-	return nil
+	return rpc.Signer{Name: c.Operator}
 }
 
 // accessLossReason returns why a session's operator is no longer authorized, or no cause if they still

@@ -28,6 +28,22 @@ type RecordRequest struct {
 	Command fleet.CommandID `msgpack:"c"`
 	N       uint32          `msgpack:"n"` // chunk number, from 0
 	Sealed  []byte          `msgpack:"s"`
+
+	// Held asks whether a personal account may keep its processes and groups. They can outlast the
+	// session's command, so the host names the access itself. Voters before 0.6.0 ignore it.
+	Held *HeldAccess `msgpack:"h,omitempty"`
+}
+
+// Signer is the operator or lease on whose access a session depends.
+type Signer struct {
+	Name fleet.OperatorName `msgpack:"n"`
+	Key  fleet.KeyID        `msgpack:"k"`
+}
+
+// HeldAccess is what a session gave a personal account.
+type HeldAccess struct {
+	Signer Signer             `msgpack:"s"` // from the latest RecordResponse
+	Grant  fleet.AccountGrant `msgpack:"g"`
 }
 
 // Validate checks the ID and the size.
@@ -46,6 +62,39 @@ type RecordResponse struct {
 	Login bool          `msgpack:"g,omitempty"` // logging in again renews the access
 
 	Personal *fleet.AccountGrant `msgpack:"p,omitempty"` // the host must compare its digest with the ticket
+
+	// Signer accompanies Personal, from 0.6.0. It changes when a later login continues an expired one.
+	Signer *Signer `msgpack:"s,omitempty"`
+}
+
+// MaxGroupUses limits the items of a GroupUseReport.
+const MaxGroupUses = 8
+
+// GroupUseReport tells a voter who could use the groups of a personal account, for the audit trail.
+// Repeating it only repeats the lines.
+type GroupUseReport struct {
+	Uses []GroupUse `msgpack:"u"`
+}
+
+// GroupUse is a session, or the background jobs that it left, with groups that it can use.
+type GroupUse struct {
+	Session fleet.CommandID `msgpack:"c"`
+	Signer  Signer          `msgpack:"s"`
+	Jobs    bool            `msgpack:"j,omitempty"` // it is about background jobs, not the session itself
+	From    HeldAccess      `msgpack:"f"`           // the access that gives the groups
+
+	Ended bool          `msgpack:"e,omitempty"`
+	Ago   time.Duration `msgpack:"a,omitempty"` // how long the report has been waiting
+}
+
+// Validate checks the IDs and the number of items.
+func (r *GroupUseReport) Validate() error {
+	for _, use := range r.Uses {
+		if _, err := fleet.ParseCommandID(string(use.Session)); err != nil {
+			return err
+		}
+	}
+	return checkSizes(size{"uses", len(r.Uses), MaxGroupUses})
 }
 
 // RecordHead is the stream header that identifies the recording to read.

@@ -74,6 +74,7 @@ var (
 	MethodPutBlob       = streaming[BlobHead]("PutBlob", fromAgents, resultQuota, MaxBlob, 0, 4, 10*time.Minute)
 	MethodRecord        = unary[RecordRequest, RecordResponse]("Record", fromAgents, generalQuota, 256<<10, 1<<10, 64, 30*time.Second)
 	MethodReportSession = unary[SessionReport, Empty]("ReportSession", fromAgents, transferQuota, 256<<10, 1<<10, 64, 30*time.Second)
+	MethodReportGroups  = unary[GroupUseReport, Empty]("ReportGroups", fromAgents, generalQuota, 16<<10, 1<<10, 4, 10*time.Second)
 	MethodRenew         = unary[Empty, RenewResponse]("Renew", fromAgents, commitQuota, 1<<10, 64<<10, 1, 30*time.Second)
 	MethodChangeAddress = unary[ChangeAddressRequest, ChangeAddressResponse]("ChangeAddress", fromAgents, commitQuota, 2<<10, 1<<10, 1, 30*time.Second)
 	MethodLeave         = unary[LeaveRequest, LeaveResponse]("Leave", fromAgents, commitQuota, 2<<10, 1<<10, 1, 30*time.Second)

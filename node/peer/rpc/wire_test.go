@@ -81,6 +81,11 @@ func samples() []any {
 			Account: fleet.PersonalAccount{Owner: "0a", Name: "kim", UID: 2010000001}, Groups: []string{"sudo"},
 		}},
 		&RecordHead{Command: command},
+		&RecordRequest{Command: command, Held: &heldSudo},
+		&RecordResponse{Signer: &heldSudo.Signer},
+		&GroupUseReport{Uses: []GroupUse{
+			{Session: command, Signer: heldSudo.Signer, Jobs: true, From: heldSudo, Ended: true, Ago: time.Minute},
+		}},
 		&MeetRequest{At: nodeA, Token: [16]byte{1, 15: 16}},
 		&MeetRequest{At: nodeA, Source: "192.0.2.7:50000"},
 		&SessionReport{Binding: [32]byte{1}, Signature: []byte("signature"), N: 3, Sealed: []byte("sealed"), Summary: fleet.SessionSummary{
@@ -537,4 +542,10 @@ func FuzzFrame(f *testing.F) {
 			t.Fatalf("%+v encodes in two ways: %x and %x (%v)", v, again, third, err)
 		}
 	})
+}
+
+// heldSudo is a part of several samples.
+var heldSudo = HeldAccess{
+	Signer: Signer{Name: "kim", Key: fleet.KeyID{1, 7: 8}},
+	Grant:  fleet.AccountGrant{Account: fleet.PersonalAccount{Owner: "0a", Name: "kim", UID: 2010000001}, Groups: []string{"sudo"}},
 }
