@@ -104,8 +104,12 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	for _, r := range slices.Backward(records) {
 		p.Lines = append(p.Lines, auditLineOf(r, earlier))
 	}
+	p.Notes, err = audit.OpenAtStart(ctx, c.api, req)
+	if err != nil {
+		return auditPage{}, err
+	}
 	if len(p.Lines) == 0 {
-		p.Notes = audit.Misspellings(ctx, c.api, &req)
+		p.Notes = append(p.Notes, audit.Misspellings(ctx, c.api, &req)...)
 	}
 	return p, nil
 }

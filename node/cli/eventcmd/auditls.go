@@ -66,7 +66,15 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	stillOpen, err := audit.OpenAtStart(c.Context, api, req)
+	if err != nil {
+		return err
+	}
+
 	exitStatus := auditLsNotes(env, &req, found, printer.count())
+	for _, note := range stillOpen {
+		env.Say(note)
+	}
 	if printer.count() == 0 {
 		for _, note := range audit.Misspellings(c.Context, api, &req) {
 			env.Say(note)

@@ -44,6 +44,8 @@ func singleSentence(r *fleet.AuditRecord, earlier Requests) string {
 	switch r.Action {
 	case fleet.ActionStartSession:
 		return sessionSentence(r)
+	case fleet.ActionStartGroupUse, fleet.ActionEndGroupUse:
+		return groupUseSentence(r)
 	case ops.SendCommand.Name:
 		return commandSentence(r)
 	case ops.SignalExecution.Name:
