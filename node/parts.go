@@ -36,6 +36,9 @@ func (n *Node) hostParts() []part.Named {
 	n.associations = statemanager.New(n, n.inventory)
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.accounts = personalaccounts.New(n)
+	if n.cfg.Outlive {
+		n.accounts.GuardIn(n.cfg.Cgroups, n.Fleet())
+	}
 	n.files = filestore.New(n)
 	n.files.NameOf = n.fleetView.DisplayName
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/patch"
+	"fleet/node/feature/personalaccounts"
 	"fleet/node/feature/session"
 	"fleet/node/feature/upgrade"
 	"fleet/node/protocol/bootstrap"
@@ -24,6 +25,8 @@ func RunInternal(ctx context.Context, env *cmdenv.Env, name, arg string) (code i
 		return env.Fail(runEnrollStep(ctx, env, arg)), true
 	case process.KeeperCommand:
 		return env.Fail(process.Keep(ctx, arg)), true
+	case personalaccounts.GuardCommand:
+		return env.Fail(personalaccounts.RunGuard(ctx, arg)), true
 	case patch.WorkCommand:
 		// Cancellation may send SIGTERM twice. The worker must not exit before the host is in a
 		// consistent state.

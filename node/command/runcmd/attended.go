@@ -41,11 +41,12 @@ func (r *Runner) runSession(ctx context.Context, seq *sequence) (_ []StepDetail,
 		session := seq.job.ticket.Command
 		defer r.cfg.Personal.Release(ctx, session) // also cleans up if Acquire fails halfway
 
-		account, err := r.cfg.Personal.Acquire(ctx, session, grant)
+		account, notices, err := r.cfg.Personal.Acquire(ctx, session, grant)
 		if err != nil {
 			return endWithoutRunning(failed("%v", err))
 		}
 		seq.job.account = account
+		seq.job.notices = notices
 	}
 
 	detail, outcome, detached := r.performStep(ctx, seq, onlyStep, noKeeperDir, began)

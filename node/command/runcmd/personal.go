@@ -15,9 +15,10 @@ import (
 // PersonalAccounts provides the accounts of sessions that run as fleet.Personal.
 type PersonalAccounts interface {
 	// Acquire creates or unlocks the account of the fleet.AccountGrant with the given digest.
-	Acquire(ctx context.Context, session fleet.CommandID, grant fleet.Digest) (process.Account, error)
+	// The notices tell the person about jobs that were killed since their last session.
+	Acquire(ctx context.Context, session fleet.CommandID, grant fleet.Digest) (_ process.Account, notices []string, _ error)
 
-	// Release takes away what Acquire gave the session, even if Acquire failed halfway.
+	// Release reports that the session has ended, or that Acquire failed halfway.
 	Release(ctx context.Context, session fleet.CommandID)
 }
 

@@ -77,6 +77,9 @@ type Task struct {
 	// Carried looks up the definitions included with the command.
 	Carried document.Find
 
+	// Notices are messages for the owner of a personal account, which their session shows.
+	Notices []string
+
 	// Tunnels, if set, are the only destinations of a session without a shell.
 	Tunnels []string
 

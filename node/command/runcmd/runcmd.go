@@ -257,6 +257,7 @@ type job struct {
 	steps   []document.Step
 	env     []string
 	account process.Account
+	notices []string // see Task.Notices
 
 	carried document.Find // definitions included with the command
 

@@ -245,6 +245,7 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 		Canary:    mark.Canary,
 		Operator:  operator,
 		Account:   j.account,
+		Notices:   j.notices,
 		Env:       j.env,
 		Limits:    r.cfg.Limits,
 		Dir:       seq.dir,

@@ -1,6 +1,6 @@
 package personalaccounts
 
-// A power failure leaves the accounts of open sessions unlocked, with their groups. The agent locks
+// A power failure leaves the accounts of open sessions and jobs unlocked, with their groups. The agent locks
 // them when it starts, but cron and sshd can start earlier. An @reboot job could then use sudo,
 // although its owner was revoked while the host was off.
 //
@@ -26,7 +26,7 @@ const (
 	sameBootFile  = "/run/fleet-personal-accounts"
 )
 
-// bootLockUnit has placeholders for the account's name and the path of usermod.
+// bootLockUnit has placeholders for the account's name, the path of usermod and the account's lingerFile.
 const bootLockUnit = `# fleet removes this unit when it locks the account.
 [Unit]
 Description=Lock the personal account %[1]s
@@ -38,6 +38,7 @@ ConditionPathExists=!` + sameBootFile + `
 [Service]
 Type=oneshot
 ExecStart=%[2]s --lock --expiredate ` + lockedDay + ` --groups "" %[1]s
+ExecStart=-/bin/rm -f %[3]s
 TimeoutStartSec=60
 `
 
@@ -62,7 +63,7 @@ func addBootLock(a fleet.PersonalAccount) error {
 	}
 
 	unit := filepath.Join(unitDir, bootLockName(a))
-	content := fmt.Appendf(nil, bootLockUnit, a.Name, usermod)
+	content := fmt.Appendf(nil, bootLockUnit, a.Name, usermod, lingerFile(a))
 	if err := private.Replace(unit, content, 0o644); err != nil {
 		return err
 	}

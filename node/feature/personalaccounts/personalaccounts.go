@@ -1,23 +1,23 @@
 // Package personalaccounts creates, unlocks and locks people's own accounts on a Linux host.
 //
-// An account is usable only while a session needs it, and has only the groups of its open sessions.
-// Sessions end when their operator's access does, and none outlives the agent. A host therefore never
-// needs to hear of a revocation that it missed: it locks an account after its last session, and all
-// accounts when the agent starts.
+// Each session leaves a hold on its account (holds.go), which lasts as long as the access behind it,
+// unless the account has no processes left. An account is unlocked while it has a session, or a hold
+// and background jobs, and it has the groups of all its holds. The host keeps asking the voters about
+// each hold, and ends one that they do not confirm. So it never needs to hear of a revocation.
 //
-// A process keeps the groups that it started with, whatever /etc/group lists later. So the end of
-// access also kills the account's processes, and the loss of a group kills those that have it.
+// A process keeps the groups that it started with, whatever /etc/group lists later. So the end of the
+// last hold also kills the account's processes, and the loss of a group kills those that have it.
+//
+// Holds are saved (saved.go), so that jobs survive a restart of the agent. While no agent runs, a guard
+// process ends them on time (guard.go).
 package personalaccounts
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,20 +26,22 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/accountname"
-	"fleet/node/spec/warning"
 	"fleet/node/system/process"
 )
 
 const (
-	reviewInterval  = 10 * time.Second       // between checks of leftover processes, and retries of failed locks
-	voterHedgeDelay = 800 * time.Millisecond // before asking another voter
+	reviewInterval = 10 * time.Second // between checks of holds, and retries of failed locks
+
+	// settleTime passes between a change and its review, so that a shell that was just hung up is not
+	// taken for a background job.
+	settleTime = time.Second
 )
 
 // Host is the host that has the accounts.
 type Host interface {
 	Fleet() fleet.ID
 	Voters() []fleet.NodeID
-	InFleet() context.Context
+	Left() bool
 	RPC() *rpc.Client
 	Log(component string) *slog.Logger
 }
@@ -51,75 +53,124 @@ type database interface {
 	unlock(ctx context.Context, a fleet.PersonalAccount, groups []string) error
 	lock(ctx context.Context, a fleet.PersonalAccount) error
 
-	hasProcesses(a fleet.PersonalAccount) bool
-	killAll(ctx context.Context, a fleet.PersonalAccount) error
-	killMembers(ctx context.Context, a fleet.PersonalAccount, groups []string) error
+	// lookUp returns an account for a login that does not get the groups in without.
+	lookUp(ctx context.Context, a fleet.PersonalAccount, without []string) (process.Account, error)
+
+	processes(a fleet.PersonalAccount, s selection) ([]userProcess, error)
+	kill(ctx context.Context, a fleet.PersonalAccount, s selection) error
+
+	// tell writes a line to the account's terminals.
+	tell(a fleet.PersonalAccount, text string)
 }
 
 // Part implements runcmd.PersonalAccounts.
 type Part struct {
-	host    Host
 	db      database
-	terms   func(context.Context, fleet.CommandID) (*rpc.RecordResponse, error)
+	voters  voters
+	store   store
+	log     func() *slog.Logger
 	wake    chan struct{}                 // tells Run that there is something to review
 	failure atomic.Pointer[fleet.Warning] // nil while no account has more access than it should
 
-	mu       sync.Mutex // guards the fields below, and serializes changes of accounts
-	sessions map[fleet.CommandID]*fleet.AccountGrant
-	ended    map[fleet.Digest]*endedSession // the latest one for each grant
-	listed   bool                           // the accounts of earlier agent processes have been marked as stale
-	stopped  bool                           // Run has ended
+	// startGuard makes sure that a guard runs. It is nil if no process can outlive the agent.
+	startGuard func(context.Context) error
 
-	// stale has the accounts that may have more access than they should, with the groups that
-	// their processes may no longer be entitled to.
-	stale map[fleet.PersonalAccount][]string
+	sending sync.Mutex // held while uses of groups are reported; taken before mu
+
+	mu      sync.Mutex // guards the fields below, and serializes changes of accounts
+	state   savedState
+	loaded  bool                                   // state includes what earlier agents left
+	applied map[fleet.PersonalAccount]accountState // as last set, so that a review need not run usermod
+	stopped bool                                   // Run has ended
 }
 
 // New returns the Part for h.
 func New(h Host) *Part {
-	p := &Part{
-		host:     h,
-		db:       &system{fleet: h.Fleet()},
-		wake:     make(chan struct{}, 1),
-		sessions: map[fleet.CommandID]*fleet.AccountGrant{},
-		ended:    map[fleet.Digest]*endedSession{},
-		stale:    map[fleet.PersonalAccount][]string{},
+	log := func() *slog.Logger { return h.Log("accounts") }
+	return newPart(&system{fleet: h.Fleet()}, hostVoters{h}, newStateFile(h.Fleet()), log)
+}
+
+func newPart(db database, v voters, s store, log func() *slog.Logger) *Part {
+	return &Part{
+		db:      db,
+		voters:  v,
+		store:   s,
+		log:     log,
+		wake:    make(chan struct{}, 1),
+		applied: map[fleet.PersonalAccount]accountState{},
 	}
-	p.terms = p.askVoters
-	return p
 }
 
 func canManageAccounts() bool { return runtime.GOOS == "linux" && os.Geteuid() == 0 }
 
-// Run locks the accounts that a crash or power failure left open. It then watches leftover
-// processes, and retries failed locks.
+// Run takes over the holds of the previous agent, and locks the other accounts, which a power
+// failure may have left open. It then reviews the holds, and retries failed locks.
 func (p *Part) Run(ctx context.Context) error {
 	defer p.stop(ctx)
 	for {
-		p.reviewEnded(ctx)
-		p.mu.Lock()
-		p.restrictStaleLocked(ctx)
-		p.mu.Unlock()
+		var due <-chan time.Time // nil while there is nothing to review
+		if busy := p.review(ctx); busy {
+			due = time.After(p.untilNextReview())
+			p.ensureGuard(ctx)
+		}
 
 		select {
 		case <-ctx.Done():
-		case <-p.wake:
-		}
-		if !sleep.For(ctx, reviewInterval) {
 			return nil
+		case <-due:
+		case <-p.wake:
+			if !sleep.For(ctx, settleTime) {
+				return nil
+			}
 		}
 	}
 }
 
-// stop kills the leftover processes, which nothing would watch from now on.
-func (p *Part) stop(ctx context.Context) {
+// review brings all accounts up to date, and reports whether anything needs another review.
+func (p *Part) review(ctx context.Context) (busy bool) {
+	p.settle(ctx) // loads the holds at first, and drops those that nothing needs
+	p.confirmHolds(ctx)
+
+	p.mu.Lock()
+	p.settleLocked(ctx)
+	p.warnOwnersLocked()
+	p.noteGroupUsesLocked()
+	p.saveLocked()
+	p.mu.Unlock()
+
+	p.sendGroupUses(ctx)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.stopped = true
-	for _, session := range p.ended {
-		p.forgetLocked(session)
+	return len(p.state.Holds) > 0 || len(p.state.Unsent) > 0 || p.failure.Load() != nil
+}
+
+func (p *Part) scheduleReview() {
+	select {
+	case p.wake <- struct{}{}:
+	default: // a review is already scheduled
 	}
-	p.restrictStaleLocked(ctx)
+}
+
+// stop leaves the holds to the guard. If there can be none, it ends them, because nothing else would.
+func (p *Part) stop(ctx context.Context) {
+	ctx = context.WithoutCancel(ctx)
+	p.settle(ctx) // loads the holds, if no review has
+	guarded := p.ensureGuard(ctx)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.voters.hasLeft():
+		p.endAllLocked(reasonLeft)
+		p.stopped = true
+	case !guarded:
+		p.endAllLocked(reasonUnguarded)
+		p.stopped = true
+	}
+	p.settleLocked(ctx)
+	p.noteGroupUsesLocked()
+	p.saveLocked()
 }
 
 // Warnings reports accounts that could not be locked.
@@ -131,132 +182,83 @@ func (p *Part) Warnings() []fleet.Warning {
 }
 
 // Acquire creates or unlocks the account of a session. digest comes from its verified ticket.
-func (p *Part) Acquire(ctx context.Context, session fleet.CommandID, digest fleet.Digest) (process.Account, error) {
+func (p *Part) Acquire(ctx context.Context, session fleet.CommandID, digest fleet.Digest) (process.Account, []string, error) {
 	if !canManageAccounts() {
-		return process.Account{}, errors.New("personal accounts require an agent that runs as root")
+		return process.Account{}, nil, errors.New("personal accounts require an agent that runs as root")
 	}
-
-	terms, err := p.terms(ctx, session)
-	if err != nil {
-		return process.Account{}, err
-	}
-
-	if err := p.open(ctx, session, terms.Personal, digest); err != nil {
-		return process.Account{}, err
-	}
-	return process.LookupUser(terms.Personal.Account.Name)
+	return p.acquire(ctx, session, digest)
 }
 
-// open applies a grant from a single voter, if it has the digest that k voters signed.
-func (p *Part) open(ctx context.Context, session fleet.CommandID, grant *fleet.AccountGrant, signed fleet.Digest) error {
-	if grant == nil || grant.Digest() != signed {
-		return errors.New("a voter described a personal account that does not match the session's ticket")
-	}
-	if err := accountname.Check(grant.Account); err != nil {
-		return err
+func (p *Part) acquire(ctx context.Context, session fleet.CommandID, digest fleet.Digest) (process.Account, []string, error) {
+	terms, err := p.voters.terms(ctx, &rpc.RecordRequest{Command: session})
+	if err != nil {
+		return process.Account{}, nil, err
 	}
 
+	// The grant comes from a single voter, but k voters signed the digest.
+	if terms.Personal == nil || terms.Personal.Digest() != digest {
+		return process.Account{}, nil, errors.New("a voter described a personal account that does not match the session's ticket")
+	}
+	if err := accountname.Check(terms.Personal.Account); err != nil {
+		return process.Account{}, nil, err
+	}
+
+	h := &hold{Session: session, Grant: *terms.Personal, open: true}
+	h.confirm(terms)
+	account, notices, err := p.open(ctx, h)
+	if err != nil {
+		return process.Account{}, nil, err
+	}
+
+	// Report shared groups before the session starts, because root could suppress the report.
+	p.sendGroupUses(ctx)
+	return account, notices, nil
+}
+
+// open adds the hold of a new session, and returns its account with the notices for its owner.
+func (p *Part) open(ctx context.Context, h *hold) (process.Account, []string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	defer p.scheduleReview()
+	defer p.saveLocked()
+	owned := h.Grant.Account
 
 	// The new session must not cover processes whose access has already ended.
-	p.restrictStaleLocked(ctx)
-	if err := p.db.create(ctx, grant.Account); err != nil {
-		return err
+	p.settleLocked(ctx)
+	if err := p.db.create(ctx, owned); err != nil {
+		return process.Account{}, nil, err
 	}
 
-	// Record the session first, so that Release also undoes an unlock that fails halfway.
-	p.sessions[session] = grant
-	return p.updateLocked(ctx, grant.Account)
+	// Add the hold first, so that Release also undoes an unlock that fails halfway.
+	p.state.Holds = append(p.state.Holds, h)
+	groups := groupsOf(p.liveHoldsLocked(owned))
+	delete(p.applied, owned) // someone may have changed the account by hand
+	if err := p.applyLocked(ctx, owned, unlockedWith(groups)); err != nil {
+		h.Over = reasonFailed
+		return process.Account{}, nil, err
+	}
+
+	// Without the groups of other holds, this session is not killed when they end.
+	account, err := p.db.lookUp(ctx, owned, missingFrom(h.Grant.Groups, groups))
+	if err != nil {
+		h.Over = reasonFailed
+		return process.Account{}, nil, err
+	}
+
+	p.noteGroupUsesLocked()
+	return account, p.takeNoticesLocked(owned), nil
 }
 
 // Release takes away the access that only this session needed, even if ctx is done.
 func (p *Part) Release(ctx context.Context, session fleet.CommandID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	grant := p.sessions[session]
-	if grant == nil {
-		return
-	}
+	defer p.scheduleReview()
 
-	delete(p.sessions, session)
-	if !p.stopped {
-		p.ended[grant.Digest()] = &endedSession{id: session, grant: grant, until: time.Now().Add(maxUnconfirmed)}
+	p.closeHoldLocked(session)
+	if p.stopped {
+		p.endAllLocked(reasonUnguarded)
 	}
-	p.markStaleLocked(grant)
-	p.restrictStaleLocked(ctx)
-}
-
-func (p *Part) markStaleLocked(grant *fleet.AccountGrant) {
-	p.stale[grant.Account] = append(p.stale[grant.Account], grant.Groups...)
-}
-
-// restrictStaleLocked updates the stale accounts and the warning, and schedules the next review.
-func (p *Part) restrictStaleLocked(ctx context.Context) {
-	// A stopping agent must still lock its accounts. Each tool has its own timeout.
-	ctx = context.WithoutCancel(ctx)
-
-	failure := p.markExistingLocked()
-	for account, formerGroups := range p.stale {
-		// Kill the processes even if the account cannot be changed, as on a full disk.
-		updateErr := p.updateLocked(ctx, account)
-		killErr := p.killUnauthorizedLocked(ctx, account, formerGroups)
-		if err := errors.Join(updateErr, killErr); err != nil {
-			failure = fmt.Errorf("%s: %w", account.Name, err)
-			continue
-		}
-		delete(p.stale, account)
-	}
-
-	if failure == nil {
-		p.failure.Store(nil)
-	} else {
-		p.host.Log("accounts").Error("cannot lock a personal account", "err", failure)
-		p.failure.Store(new(warning.PersonalAccountOpen.With(failure)))
-	}
-
-	if failure != nil || len(p.ended) > 0 {
-		select {
-		case p.wake <- struct{}{}:
-		default: // a review is already scheduled
-		}
-	}
-}
-
-// markExistingLocked marks all personal accounts of the host as stale, once.
-func (p *Part) markExistingLocked() error {
-	if p.listed {
-		return nil
-	}
-	accounts, err := p.db.list()
-	if err != nil {
-		return err
-	}
-
-	for _, account := range accounts {
-		p.markStaleLocked(&fleet.AccountGrant{Account: account})
-	}
-	p.listed = true
-	return nil
-}
-
-// updateLocked gives an account exactly the access that its open sessions need.
-func (p *Part) updateLocked(ctx context.Context, account fleet.PersonalAccount) error {
-	groups, inUse := groupsOf(account, slices.Collect(maps.Values(p.sessions)))
-	if !inUse {
-		return p.db.lock(ctx, account)
-	}
-	return p.db.unlock(ctx, account, groups)
-}
-
-// groupsOf returns the groups that grants give an account, and whether any of them is for it.
-func groupsOf(account fleet.PersonalAccount, grants []*fleet.AccountGrant) (groups []string, found bool) {
-	for _, grant := range grants {
-		if grant.Account == account {
-			found = true
-			groups = append(groups, grant.Groups...)
-		}
-	}
-	slices.Sort(groups)
-	return slices.Compact(groups), found
+	p.settleLocked(ctx)
+	p.saveLocked()
 }

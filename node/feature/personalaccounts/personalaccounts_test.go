@@ -1,190 +1,227 @@
 package personalaccounts
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/testcheck"
-	"fleet/node/peer/rpc"
-	"fleet/node/spec/accountname"
 )
 
-var kim = fleet.PersonalAccount{Owner: strings.Repeat("a", 32), Name: "kim", UID: 2_010_000_001}
-
-type fakeHost struct{ Host }
-
-func (fakeHost) Fleet() fleet.ID          { return "f1" }
-func (fakeHost) InFleet() context.Context { return context.Background() }
-func (fakeHost) Log(string) *slog.Logger  { return slog.New(slog.DiscardHandler) }
-
-// fakeDatabase has only the account kim.
-type fakeDatabase struct {
-	state        string // "locked", or the groups
-	killed       string // "all", or the groups
-	lockFailures int
+// inWorld runs a test with fake time, a new host and its first agent.
+func inWorld(t *testing.T, test func(t *testing.T, w *world, a agent)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		test(t, w, w.startAgent())
+	})
 }
 
-func (*fakeDatabase) list() ([]fleet.PersonalAccount, error) {
-	return []fleet.PersonalAccount{kim}, nil
+// A single voter describes the grant, so it must not be able to add groups to the signed one.
+func TestGrantMustMatchTheTicket(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.access["forged"] = approvedSudo(time.Hour)
+		signed := fleet.AccountGrant{Account: kim}
+
+		if _, _, err := a.acquire(t.Context(), "forged", signed.Digest()); err == nil {
+			t.Error("accepted groups that the ticket does not have")
+		}
+		w.want("after the refusal", "locked")
+	})
 }
 
-func (*fakeDatabase) create(context.Context, fleet.PersonalAccount) error { return nil }
-
-func (db *fakeDatabase) unlock(_ context.Context, _ fleet.PersonalAccount, groups []string) error {
-	db.state = fmt.Sprint(groups)
-	return nil
-}
-
-func (db *fakeDatabase) lock(context.Context, fleet.PersonalAccount) error {
-	if db.lockFailures > 0 {
-		db.lockFailures--
-		return errors.New("the disk is full")
-	}
-	db.state = "locked"
-	return nil
-}
-
-func (*fakeDatabase) hasProcesses(fleet.PersonalAccount) bool { return true }
-
-func (db *fakeDatabase) killAll(context.Context, fleet.PersonalAccount) error {
-	db.killed = "all"
-	return nil
-}
-
-func (db *fakeDatabase) killMembers(_ context.Context, _ fleet.PersonalAccount, groups []string) error {
-	db.killed = fmt.Sprint(groups)
-	return nil
-}
-
-func (db *fakeDatabase) want(t *testing.T, state string) {
-	t.Helper()
-	if db.state != state {
-		t.Errorf("the account is %s, want %s", db.state, state)
-	}
-}
-
+// Without background jobs, an account is locked as soon as its last session ends.
 func TestAccountFollowsItsSessions(t *testing.T) {
-	db := &fakeDatabase{state: "locked"}
-	p := New(fakeHost{})
-	p.db = db
-	plain := &fleet.AccountGrant{Account: kim, Groups: []string{"adm"}}
-	elevated := &fleet.AccountGrant{Account: kim, Groups: []string{"sudo"}}
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.open(a, "plain", &access{name: "login", groups: []string{"adm"}})
+		w.open(a, "elevated", approvedSudo(time.Hour))
+		w.want("with both sessions", "[adm sudo]")
 
-	if p.open(t.Context(), "forged", elevated, plain.Digest()) == nil {
-		t.Error("accepted groups that the ticket does not have")
+		a.Release(t.Context(), "elevated")
+		a.Release(t.Context(), "plain")
+		w.want("after both", "locked")
+
+		w.wait(time.Minute)
+		if w.saved != nil {
+			t.Errorf("an unused account left the saved state %s, want none", w.saved)
+		}
+	})
+}
+
+// A job keeps approved sudo after its session has ended, until the approval does. Its owner is warned
+// twice, and learns the reason on the terminal and in their next session.
+func TestJobLastsAsLongAsItsAccess(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.leaveJob(a, "dpkg", approvedSudo(time.Hour))
+
+		w.wait(time.Hour - time.Second)
+		w.want("just before the expiry", "[sudo]", "dpkg")
+		w.wait(2 * time.Second)
+		w.want("just after it", "locked")
+
+		w.wantLines("terminal", &w.told,
+			"in less than 10 minutes, your processes on this host will be killed (dpkg), because your access expires",
+			"in less than a minute",
+			"killing your processes on this host (dpkg): approval expired")
+		_, notices := w.open(a, "next", login())
+		w.wantLines("next session", &notices, "were killed (dpkg): approval expired")
+		_, notices = w.open(a, "another", login())
+		w.wantLines("the session after that", &notices)
+	})
+}
+
+// When sudo ends, ordinary work continues. Its sessions never got the group, so nothing has to kill them.
+func TestOrdinaryWorkOutlastsSudo(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.leaveJob(a, "dpkg", approvedSudo(time.Hour))
+		w.leaveJob(a, "make", login())
+		if without, _ := w.open(a, "shell", login()); !slices.Equal(without, []string{"sudo"}) {
+			t.Errorf("an ordinary session was started without the groups %q, want sudo", without)
+		}
+
+		w.wait(time.Hour + time.Second)
+
+		w.want("after the approval", "[]", "make")
+		w.wantLines("terminal", &w.told, "depend on the group sudo will be killed (dpkg)", "a minute", "(dpkg): approval expired")
+	})
+}
+
+// Someone starts a job from their laptop, looks at it from the console, and logs out there.
+func TestJobOutlastsAnotherLogin(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.leaveJob(a, "make", login())
+		console := &access{name: "console"}
+		w.open(a, "look", console)
+		a.Release(t.Context(), "look")
+
+		w.change(func() { console.revoked = true })
+		w.wait(time.Minute)
+
+		w.want("after the other login", "[]", "make")
+		w.wantLines("terminal", &w.told)
+	})
+}
+
+func TestManySessionsLeaveOneHold(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		w.leaveJob(a, "make", login())
+		for i := range 100 {
+			session := fleet.CommandID(fmt.Sprint(i))
+			w.open(a, session, login())
+			a.Release(t.Context(), session)
+		}
+
+		if questions := a.questions(); len(questions) != 1 {
+			t.Errorf("the host asks the voters %d questions in each review, want 1", len(questions))
+		}
+	})
+}
+
+// Jobs run for 15 minutes without a voter, and their owner is warned in time.
+func TestJobsDuringAnOutage(t *testing.T) {
+	inWorld(t, func(_ *testing.T, w *world, a agent) {
+		w.leaveJob(a, "make", login())
+		w.change(func() { w.votersDown = true })
+
+		w.wait(14 * time.Minute)
+		w.want("after 14 minutes", "[]", "make")
+		w.wait(2 * time.Minute)
+		w.want("after 16 minutes", "locked")
+		w.wantLines("terminal", &w.told, "cannot confirm your access", "a minute", reasonUnconfirmed)
+	})
+}
+
+// A restart takes a minute, in which the session that was open is hung up.
+func TestJobsSurviveARestart(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world, a agent) {
+		approval := approvedSudo(time.Hour)
+		w.open(a, "shell", approval)
+		w.change(func() { w.jobs["dpkg"] = approval.groups })
+
+		a.stop()
+		a.Release(t.Context(), "shell")
+		w.guardFor(time.Minute)
+		w.want("while no agent runs", "[sudo]", "dpkg")
+
+		w.startAgent()
+		w.wait(30 * time.Minute)
+		w.want("with the next agent", "[sudo]", "dpkg")
+	})
+}
+
+// However the agent goes away, access does not last longer than it would have without voters.
+func TestAccessEndsWhileTheAgentIsDown(t *testing.T) {
+	for name, whileDown := range map[string]func(w *world, approval *access){
+		"it is revoked, and the agent returns": func(w *world, approval *access) {
+			approval.revoked = true
+			w.startAgent()
+		},
+		"the agent does not return": func(w *world, _ *access) {
+			w.guardFor(maxUnconfirmed + time.Minute)
+		},
+		"the guard is stopped too": func(w *world, _ *access) {
+			newPart(w, noVoters{}, w, discardLog).reviewUnattended(w.t.Context(), true)
+		},
+		"the saved state is damaged": func(w *world, _ *access) {
+			w.saved = w.saved[:len(w.saved)/2]
+			w.startAgent()
+		},
+		"the agent keeps restarting without reaching a voter": func(w *world, _ *access) {
+			w.votersDown = true
+			for range 16 {
+				next := w.startAgent()
+				w.wait(time.Minute)
+				next.stop()
+			}
+		},
+	} {
+		inWorld(t, func(_ *testing.T, w *world, a agent) {
+			approval := approvedSudo(8 * time.Hour)
+			w.leaveJob(a, "dpkg", approval)
+			a.stop()
+
+			whileDown(w, approval)
+
+			w.want(name, "locked")
+		})
 	}
-	db.want(t, "locked")
+}
 
-	testcheck.NoError(t, p.open(t.Context(), "plain", plain, plain.Digest()))
-	testcheck.NoError(t, p.open(t.Context(), "elevated", elevated, elevated.Digest()))
-	db.want(t, "[adm sudo]")
-	p.Release(t.Context(), "elevated")
-	db.want(t, "[adm]")
-	p.Release(t.Context(), "plain")
-	db.want(t, "locked")
+// A stopping agent ends the holds itself if it has no guard, or if the host has left the fleet.
+func TestStopWithoutASuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		unguarded := w.run(newPart(w, w, w, discardLog))
+		w.leaveJob(unguarded, "make", login())
+		unguarded.stop()
+		w.want("without a guard", "locked")
+
+		guarded := w.startAgent()
+		w.leaveJob(guarded, "make", login())
+		w.change(func() { w.left = true })
+		guarded.stop()
+		w.want("after leaving", "locked")
+
+		w.wantLines("terminal", &w.told, reasonUnguarded, reasonLeft)
+	})
 }
 
 func TestFailedLockIsReportedAndRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db := &fakeDatabase{state: "[sudo]", lockFailures: 2}
-		p := New(fakeHost{})
-		p.db = db
-		go p.Run(t.Context()) //nolint:errcheck // it returns only nil
+		w := newWorld(t)
+		w.account = "[sudo]"
+		w.lockFailures = 3
 
-		synctest.Wait()
-		if len(p.Warnings()) != 1 {
-			t.Error("no warning about the open account")
+		a := w.startAgent()
+		if warnings := a.Warnings(); len(warnings) != 1 {
+			t.Errorf("got the warnings %v, want one about the open account", warnings)
 		}
 
-		time.Sleep(3 * reviewInterval)
-		synctest.Wait()
-		db.want(t, "locked")
-		if warnings := p.Warnings(); warnings != nil {
-			t.Errorf("after the lock: %v", warnings)
+		w.wait(3 * reviewInterval)
+		w.want("after the retries", "locked")
+		if warnings := a.Warnings(); warnings != nil {
+			t.Errorf("got the warnings %v after the lock, want none", warnings)
 		}
 	})
-}
-
-type leftoverCase struct {
-	name       string
-	answer     error // from the voters
-	wait       time.Duration
-	stillOpen  bool // there is another session, without groups
-	wantKilled string
-}
-
-func TestLeftoverProcesses(t *testing.T) {
-	expired := fleet.Errorf(fleet.Denied, "expired").Because(fleet.SessionExpired)
-	unreachable := errors.New("no voter responded")
-	for _, c := range []leftoverCase{
-		{name: "access continues", wait: time.Hour},
-		{name: "access ends", answer: expired, wait: time.Minute, wantKilled: "all"},
-		{name: "only sudo ends", answer: expired, wait: time.Minute, stillOpen: true, wantKilled: "[sudo]"},
-		{name: "short outage", answer: unreachable, wait: time.Minute},
-		{name: "long outage", answer: unreachable, wait: time.Hour, wantKilled: "all"},
-	} {
-		synctest.Test(t, c.run)
-	}
-}
-
-func (c leftoverCase) run(t *testing.T) {
-	db := &fakeDatabase{}
-	p := New(fakeHost{})
-	p.db = db
-	p.terms = func(context.Context, fleet.CommandID) (*rpc.RecordResponse, error) {
-		return &rpc.RecordResponse{}, c.answer
-	}
-
-	elevated := &fleet.AccountGrant{Account: kim, Groups: []string{"sudo"}}
-	testcheck.NoError(t, p.open(t.Context(), "elevated", elevated, elevated.Digest()))
-	if c.stillOpen {
-		plain := &fleet.AccountGrant{Account: kim}
-		testcheck.NoError(t, p.open(t.Context(), "plain", plain, plain.Digest()))
-	}
-	db.killed = "" // forget the cleanup at the start
-	p.Release(t.Context(), "elevated")
-
-	go p.Run(t.Context()) //nolint:errcheck // it returns only nil
-	time.Sleep(c.wait)
-	synctest.Wait()
-	if db.killed != c.wantKilled {
-		t.Errorf("%s: killed %q, want %q", c.name, db.killed, c.wantKilled)
-	}
-}
-
-func FuzzMarkedAccount(f *testing.F) {
-	f.Add("kim:x:2010000001:2010000001:" + markedComment("f1", kim) + ":/home/kim:/bin/sh")
-	f.Add("kim:x:2010000001:2010000001:" + markedComment("f2", kim) + ":/home/kim:/bin/sh")
-	f.Add("kim:x:0:0:" + markedComment("f1", kim) + ":/root:/bin/sh")
-	f.Fuzz(func(t *testing.T, line string) {
-		a, ours := markedAccount("f1", parseRecord(line))
-		valid := accountname.Check(a) == nil && strings.Contains(line, "fleet-f1-"+a.Owner)
-		if ours && !valid {
-			t.Errorf("claimed %q", line)
-		}
-	})
-}
-
-func TestProcessFilter(t *testing.T) {
-	filter := processFilter{uid: "7", groupIDs: []string{"27"}}
-	for status, want := range map[string]bool{
-		"Uid:\t7 7 7 7\nGroups:\t4 27":                                true,
-		"Uid:\t7 7 7 7\nGid:\t27 27 27 27":                            true,
-		"Uid:\t7 7 7 7\nGroups:\t4":                                   false,
-		"Uid:\t0 7 0 7\nGroups:\t27":                                  false,
-		"State:\tZ (zombie)\nUid:\t7 7 7 7\nGroups:\t27\nThreads:\t1": false,
-		"State:\tZ (zombie)\nUid:\t7 7 7 7\nGroups:\t27\nThreads:\t2": true,
-		"": false,
-	} {
-		if got := filter.matches(status); got != want {
-			t.Errorf("%q: got %t", status, got)
-		}
-	}
 }

@@ -1,15 +1,14 @@
 package personalaccounts
 
-// This file kills the processes of an account. It searches /proc instead of the sessions' control
-// groups, because sshd, cron and systemd can also start processes while the account is unlocked.
+// This file kills the processes of an account, and writes to their terminals.
 
 import (
 	"context"
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"fleet/node/fleet"
@@ -19,111 +18,128 @@ import (
 const (
 	killTimeout = 3 * time.Second
 	killPoll    = 10 * time.Millisecond
+
+	// terminalTimeout limits the wait for a terminal that nobody reads.
+	terminalTimeout = 50 * time.Millisecond
+	maxTerminals    = 32
+
+	// readingTime lets a terminal's last line reach its user before the programs that show it are killed.
+	readingTime = 200 * time.Millisecond
 )
 
-// hasProcesses also reports true if it cannot tell.
-func (*system) hasProcesses(a fleet.PersonalAccount) bool {
-	pids, err := findProcesses(processFilter{uid: idText(a)})
-	return err != nil || len(pids) > 0
-}
-
-func (*system) killAll(ctx context.Context, a fleet.PersonalAccount) error {
-	return killProcesses(ctx, processFilter{uid: idText(a)})
-}
-
-// killMembers kills the account's processes that have one of groups, which must not be empty.
-func (*system) killMembers(ctx context.Context, a fleet.PersonalAccount, groups []string) error {
-	local, err := readRecords(groupFile)
-	if err != nil {
-		return err
-	}
-
-	filter := processFilter{uid: idText(a)}
-	for _, name := range groups {
-		filter.groupIDs = append(filter.groupIDs, local[name][fieldID]) // a missing group matches nothing
-	}
-	return killProcesses(ctx, filter)
-}
-
-// processFilter selects the processes of a user.
-type processFilter struct {
-	uid      string
-	groupIDs []string // if set, only processes that have one of these groups
-}
-
-// matches reports whether the content of /proc/PID/status describes a selected, living process.
-func (f processFilter) matches(status string) bool {
-	fields := map[string][]string{}
-	for line := range strings.Lines(status) {
-		key, values, _ := strings.Cut(line, ":")
-		fields[key] = strings.Fields(values)
-	}
-
-	// Only the real UID counts. A file server of root takes the others while it acts for a user.
-	uids := fields["Uid"]
-	if len(uids) == 0 || uids[0] != f.uid {
-		return false
-	}
-	// The state is that of the main thread, which can exit before the others.
-	if slices.Contains(fields["State"], "Z") && slices.Contains(fields["Threads"], "1") {
-		return false
-	}
-
-	held := slices.Concat(fields["Gid"], fields["Groups"])
-	isHeld := func(id string) bool { return slices.Contains(held, id) }
-	return len(f.groupIDs) == 0 || slices.ContainsFunc(f.groupIDs, isHeld)
-}
-
-// killProcesses repeats its search until it finds nothing, because a process can fork in between.
-func killProcesses(ctx context.Context, f processFilter) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
-	defer cancel()
-
-	for {
-		pids, err := findProcesses(f)
+func (*system) processes(a fleet.PersonalAccount, s selection) ([]userProcess, error) {
+	var groupIDs []string
+	if !s.isEverything() {
+		local, err := readRecords(groupFile)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if len(pids) == 0 {
-			return nil
-		}
-
-		for _, pid := range pids {
-			killIfMatches(pid, f)
-		}
-		if !sleep.For(ctx, killPoll) {
-			return fmt.Errorf("process %d is still running", pids[0])
+		for _, name := range s.groups {
+			groupIDs = append(groupIDs, local[name][fieldID]) // a missing group matches nothing
 		}
 	}
-}
 
-func findProcesses(f processFilter) (pids []int, _ error) {
-	entries, err := os.ReadDir("/proc")
+	table, err := readProcessTable()
 	if err != nil {
 		return nil, err
 	}
-	for _, entry := range entries {
-		if pid, err := strconv.Atoi(entry.Name()); err == nil && f.matches(statusOf(pid)) {
-			pids = append(pids, pid)
-		}
-	}
-	return pids, nil
+	return table.find(idText(a), groupIDs, s.sudo), nil
 }
 
-// killIfMatches checks a process again after taking a handle, in case its PID has been reused.
-func killIfMatches(pid int, f processFilter) {
-	handle, err := os.FindProcess(pid)
+// kill repeats its search until it finds nothing, because a process can fork in between.
+func (db *system) kill(ctx context.Context, a fleet.PersonalAccount, s selection) error {
+	killing, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
+	defer cancel()
+
+	killedManager := false
+	for {
+		found, err := db.processes(a, s)
+		if err != nil {
+			return err
+		}
+		if len(found) == 0 {
+			break
+		}
+
+		for _, p := range found {
+			killedManager = killedManager || p.implicit && !p.inSession
+			killIfUnchanged(p.procStatus)
+		}
+		if !sleep.For(killing, killPoll) {
+			return fmt.Errorf("process %d is still running", found[0].pid)
+		}
+	}
+
+	if killedManager {
+		forgetUserManager(ctx, a)
+	}
+	return nil
+}
+
+// killIfUnchanged checks a process again after taking a handle, in case its PID has been reused.
+func killIfUnchanged(p procStatus) {
+	handle, err := os.FindProcess(p.pid)
 	if err != nil {
 		return // it has exited
 	}
 	defer handle.Release() //nolint:errcheck // it cannot fail on Linux
 
-	if f.matches(statusOf(pid)) {
+	if now, alive := readStatus(p.pid); alive && now.uid == p.uid && now.name == p.name {
 		_ = handle.Kill() // the next search finds a survivor
 	}
 }
 
-func statusOf(pid int) string {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // empty if the process has exited
-	return string(status)
+// forgetUserManager keeps systemd from reporting the host as degraded because the account's manager was
+// killed. The errors only mean that the unit is already gone.
+func forgetUserManager(ctx context.Context, a fleet.PersonalAccount) {
+	unit := "user@" + idText(a) + ".service"
+	_, _ = runTool(ctx, "systemctl", "stop", unit) // waits until systemd has noticed the exit
+	_, _ = runTool(ctx, "systemctl", "reset-failed", unit)
+}
+
+// tell is best effort, like wall(1).
+func (db *system) tell(a fleet.PersonalAccount, text string) {
+	running, _ := db.processes(a, everything) // the caller reports that error
+
+	var told []string
+	for _, p := range running {
+		terminal := terminalOf(p.pid)
+		if p.uid != idText(a) || terminal == "" || slices.Contains(told, terminal) || len(told) == maxTerminals {
+			continue
+		}
+		told = append(told, terminal)
+		writeToTerminal(terminal, "\r\nfleet: "+text+"\r\n")
+	}
+	if len(told) > 0 {
+		sleep.For(context.Background(), readingTime)
+	}
+}
+
+// terminalOf returns the pseudoterminal from which a process reads, or "".
+func terminalOf(pid int) string {
+	input := fmt.Sprintf("/proc/%d/fd/0", pid)
+	path, err := os.Readlink(input)
+	if err != nil || !strings.HasPrefix(path, "/dev/pts/") {
+		return ""
+	}
+
+	// In a container, the same name belongs to another terminal.
+	theirs, theirsErr := os.Stat(input)
+	ours, oursErr := os.Stat(path)
+	if theirsErr != nil || oursErr != nil || !os.SameFile(theirs, ours) {
+		return ""
+	}
+	return path
+}
+
+func writeToTerminal(path, text string) {
+	terminal, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOCTTY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return // it has been closed
+	}
+	defer terminal.Close()
+
+	if terminal.SetWriteDeadline(time.Now().Add(terminalTimeout)) == nil {
+		_, _ = terminal.WriteString(text) // the next session shows the reason for a kill too
+	}
 }

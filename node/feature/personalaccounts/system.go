@@ -100,7 +100,40 @@ func (*system) lock(ctx context.Context, a fleet.PersonalAccount) error {
 	if err := disable(ctx, a); err != nil {
 		return err
 	}
+	if err := stopLingering(ctx, a); err != nil {
+		return err
+	}
 	return removeBootLock(a)
+}
+
+// lingerFile makes logind start an account's services at boot, which fails if the account is locked.
+func lingerFile(a fleet.PersonalAccount) string { return "/var/lib/systemd/linger/" + a.Name }
+
+func stopLingering(ctx context.Context, a fleet.PersonalAccount) error {
+	if _, err := os.Lstat(lingerFile(a)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	// loginctl also stops the account's service manager, but needs logind to be running.
+	if _, err := runTool(ctx, "loginctl", "disable-linger", a.Name); err == nil {
+		return nil
+	}
+	return os.Remove(lingerFile(a))
+}
+
+func (*system) lookUp(ctx context.Context, a fleet.PersonalAccount, without []string) (process.Account, error) {
+	account, err := process.LookupUser(a.Name)
+	if err != nil || len(without) == 0 {
+		return account, err
+	}
+
+	// A directory service can add groups too, so ask for all of them. The primary one comes first.
+	names, err := runTool(ctx, "id", "--groups", "--name", "--zero", a.Name)
+	if err != nil {
+		return process.Account{}, err
+	}
+	account.LoginGroups = missingFrom(without, strings.FieldsFunc(names, func(r rune) bool { return r == 0 }))
+	return account, nil
 }
 
 // disable expires an account and removes it from its groups, unless that has been done.

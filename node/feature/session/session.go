@@ -84,6 +84,9 @@ type Config struct {
 	// limit the session is hung up, after a warning.
 	Idle, MaxDuration time.Duration
 
+	// Notices are shown before the first command.
+	Notices []string
+
 	// Warnings are shown once in each terminal. The channel may be nil.
 	Warnings <-chan string
 
@@ -168,6 +171,9 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	if warning := s.login.Warning; warning != "" {
 		s.Logger.Warn("login policy not fully applied", "command", s.ID, "err", warning)
 		s.queueNotice(warning)
+	}
+	for _, notice := range s.Notices {
+		s.queueNotice(notice)
 	}
 
 	s.resetIdleTimer()

@@ -100,7 +100,7 @@ func expiryWarning(terms *rpc.RecordResponse) string {
 		within = "a minute"
 	}
 	effect := "this session is then hung up; tmux and nohup jobs keep running"
-	if terms.Kill || terms.Personal != nil { // locking a personal account kills its processes
+	if terms.Kill || terms.Personal != nil { // a personal account's processes end with its access
 		effect = "this session is then killed, with everything that it started"
 	}
 	remedy := ""

@@ -78,6 +78,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 
 	config := login.config()
 	config.Account = t.Account
+	config.Notices = t.Notices
 	config.Start = t.Start
 	config.Idle = o.Idle
 	config.MaxDuration = o.MaxDuration

@@ -90,7 +90,7 @@ func withLibpam(python, context string) method {
 		// and writes no bytecode (-B).
 		a := c.Account
 		interpreter := []string{python, "-EsSBc", runScript, inherit(spec, script)}
-		scriptArgs := []string{hostPolicy.service(), context, a.Name, a.UID, a.GID, c.From}
+		scriptArgs := []string{hostPolicy.service(), context, a.Name, a.UID, a.GID, strings.Join(a.LoginGroups, ":"), c.From}
 		spec.Args = slices.Concat(interpreter, scriptArgs, spec.Args)
 		spec.Env = []string{accountVariable + "=" + a.UID + ":" + a.GID}
 		spec.SwitchesUser = true
@@ -139,10 +139,11 @@ func withSu(c Config, spec *process.Spec) (warning string, err error) {
 	//  3. sh, now as the account, moves descriptor 9 back to stdin.
 	const script = `{ echo "$0" >/proc/self/loginuid; } 2>/dev/null; exec "$@" 9<&0 </dev/null`
 	command := "exec " + strings.Join(spec.Args, " ") + " <&9 9<&-"
-	spec.Args = []string{
-		"/bin/sh", "-c", script, c.Account.UID,
-		su, "-s", "/bin/sh", "-c", command, "--", c.Account.Name,
+	spec.Args = []string{"/bin/sh", "-c", script, c.Account.UID, su, "-s", "/bin/sh", "-c", command}
+	for _, group := range c.Account.LoginGroups {
+		spec.Args = append(spec.Args, "--supp-group="+group) // the first also becomes the primary group
 	}
+	spec.Args = append(spec.Args, "--", c.Account.Name)
 	spec.SwitchesUser = true
 	return warning, nil
 }

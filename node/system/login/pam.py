@@ -1,10 +1,11 @@
-"""Runs a program inside a PAM session: pam.py SERVICE CONTEXT USER UID GID HOST PROGRAM ARG...
+"""Runs a program inside a PAM session: pam.py SERVICE CONTEXT USER UID GID GROUPS HOST PROGRAM ARG...
 
 A static binary cannot load libpam, and neither su nor runuser lets the caller choose
 the service or name the remote host. This script makes the calls that sshd makes.
 If CONTEXT is not empty, it makes them in that SELinux context, and PROGRAM starts as USER
 in the context that PAM chose. Otherwise PROGRAM starts as root, with USER's groups, and
 drops its privileges itself.
+GROUPS is empty, or replaces USER's groups with these names, separated by colons.
 It needs Python 3.6 or later.
 """
 
@@ -105,7 +106,17 @@ def keep_selinux_context() -> None:
         pass  # pam_selinux was not loaded
 
 
-def main(service: str, context: str, user: str, uid: str, gid: str, host: str, program: str, *args: str) -> int:
+def set_groups(user: str, gid: int, groups: str) -> None:
+    if not groups:
+        os.initgroups(user, gid)
+        return
+
+    import grp  # only here, because a user is waiting for most logins
+
+    os.setgroups([grp.getgrnam(name).gr_gid for name in groups.split(":")])
+
+
+def main(service: str, context: str, user: str, uid: str, gid: str, groups: str, host: str, program: str, *args: str) -> int:
     wait_at_gate()
 
     name, conversation, handle = b"fleet-login", Conversation(Converse(converse), None), c.c_void_p()
@@ -118,7 +129,7 @@ def main(service: str, context: str, user: str, uid: str, gid: str, host: str, p
     if uid != "0":
         check(handle, pam.pam_acct_mgmt(handle, 0))
     notices.clear()
-    os.initgroups(user, int(gid))
+    set_groups(user, int(gid), groups)
     pam.pam_setcred(handle, PAM_ESTABLISH_CRED)  # may fail, as PAM did not authenticate
     check(handle, pam.pam_open_session(handle, PAM_SILENT))
     if not context:

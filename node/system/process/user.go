@@ -16,6 +16,10 @@ type Account struct {
 	Home  string
 	Shell string // "" where there is none
 	Own   bool   // the user that this process runs as
+
+	// LoginGroups, if set, names all groups of a login, with the primary one first. It replaces the
+	// group database, except on a host without PAM.
+	LoginGroups []string
 }
 
 // LookupUser finds a local or directory service user by name; "" is the current user. The
