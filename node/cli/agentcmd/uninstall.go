@@ -8,6 +8,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
+	"fleet/node/feature/personalaccounts"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/setup"
@@ -71,10 +72,16 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	listRemoval(env, r)
+	if accounts := personalaccounts.InUse(); len(accounts) > 0 {
+		env.WarningLines([]fleet.Warning{{Message: "uninstalling kills the sessions and background jobs of " + operator.Some(accounts)}})
+	}
 	if err := env.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
 		return err
 	}
 	if err := r.Apply(c.Context); err != nil {
+		return err
+	}
+	if err := personalaccounts.EndAll(c.Context); err != nil {
 		return err
 	}
 

@@ -122,6 +122,7 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	showSkipped(env, u.Skipped)
 	result := upgradeResult{Upgrade: u, Report: upgradecheck.Run(c.Context, api, binaries.FeatureLevel)}
 	showStandingWork(env, result.Report)
+	env.WarningLines(personalJobWarnings(c.Context, api, u.Plan))
 
 	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return reportUpgrade(env, c, result, binaries.Name(), nil)

@@ -233,7 +233,7 @@ func endLogin(env *cmdenv.Env, c *cli.Context, name string) error {
 	if opts.Addresses, err = env.Addresses(c); err != nil {
 		return err
 	}
-	if err := confirmStoppingRuns(env, c, name, opts); err != nil {
+	if err := confirmStoppingWork(env, c, name, opts); err != nil {
 		return err
 	}
 

@@ -17,9 +17,9 @@ func LogoutCommand(env *cmdenv.Env) *cli.Command {
 current one. The fleet accepts the key until you run "fleet operator rm".
 
 A login from single sign-on is also revoked, with the logins that it replaced and the
-leases that were approved for them, and asks only if that stops a run. Your sessions are
-hung up. The fleet's address is kept for the next "fleet login --sso";
-"fleet context rm" deletes that too.
+leases that were approved for them, and asks only if that can stop a run or a job. Your
+sessions are hung up, and the background jobs of your personal account are killed. The
+fleet's address is kept for the next "fleet login --sso"; "fleet context rm" deletes that too.
 
 Example:
   fleet logout acme

@@ -13,28 +13,24 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator/access"
 	"fleet/node/operator/credentials"
+	"fleet/node/trust/ops"
 )
 
 // runsTimeout limits the search for unfinished runs, because logging out must work without the fleet.
 const runsTimeout = 3 * time.Second
 
-// confirmStoppingRuns warns about the runs that a logout can stop, and asks in a terminal.
-func confirmStoppingRuns(env *cmdenv.Env, c *cli.Context, name string, opts client.Options) error {
-	runs := unfinishedRuns(c.Context, env.Store().Path(name), opts)
-	for _, run := range runs {
-		env.WarningLines([]fleet.Warning{{
-			Message: fmt.Sprintf("your %s %.8s has not finished; logging out stops it if you started it on this machine", run.Type, run.Name),
-			Remedy:  "wait for it; work that a service account owns does not need your login",
-		}})
-	}
-	if len(runs) == 0 || !env.InTTY {
+// confirmStoppingWork warns about the runs and jobs that a logout can stop, and asks in a terminal.
+func confirmStoppingWork(env *cmdenv.Env, c *cli.Context, name string, opts client.Options) error {
+	warnings := logoutWarnings(c.Context, env.Store().Path(name), opts)
+	env.WarningLines(warnings)
+	if len(warnings) == 0 || !env.InTTY {
 		return nil
 	}
 	return env.ConfirmUnlessYes(c, "Log out anyway?")
 }
 
-// unfinishedRuns is best effort.
-func unfinishedRuns(ctx context.Context, path string, opts client.Options) []fleet.Dependent {
+// logoutWarnings is best effort. If the fleet cannot be reached, the logout stops nothing.
+func logoutWarnings(ctx context.Context, path string, opts client.Options) (warnings []fleet.Warning) {
 	ctx, cancel := context.WithTimeout(ctx, runsTimeout)
 	defer cancel()
 	cred, err := identity.LoadCredential(path)
@@ -46,6 +42,22 @@ func unfinishedRuns(ctx context.Context, path string, opts client.Options) []fle
 		return nil
 	}
 	defer api.Close()
+
 	runs, _ := access.OwnRuns(ctx, api)
-	return runs
+	for _, run := range runs {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("your %s %.8s has not finished; logging out stops it if you started it on this machine", run.Type, run.Name),
+			Remedy:  "wait for it; work that a service account owns does not need your login",
+		})
+	}
+
+	// Only the hosts know whether there are any jobs.
+	var caller fleet.GetCallerIdentityResult
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &caller); err == nil && caller.Account != nil {
+		warnings = append(warnings, fleet.Warning{
+			Message: "logging out kills any tmux and nohup jobs that you left running as " + caller.Account.Name,
+			Remedy:  "to keep them, stay logged in until they finish",
+		})
+	}
+	return warnings
 }

@@ -153,12 +153,24 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 		)
 	}
 	t.DropEmpty(2) // PERSON and CLIENT
+	if filter.User == "root" {
+		noteRootBySudo(env, c, api)
+	}
 
 	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
 	result := struct {
 		Sessions []sessions.View `json:"Sessions"`
 	}{all}
 	return env.Print(c, cmdenv.Result{Value: result, Names: names, Table: t.Write})
+}
+
+// noteRootBySudo keeps a list of root's sessions from being taken for everyone who was root, in a fleet
+// that uses personal accounts.
+func noteRootBySudo(env *cmdenv.Env, c *cli.Context, api *client.Client) {
+	const sampledSessions = 200
+	if used, err := sessions.PersonalAccountsByHost(c.Context, api, sampledSessions); err != nil || len(used) > 0 {
+		env.Say("personal accounts that could use sudo are not listed; to include them, run: fleet audit ls --user root")
+	}
 }
 
 // sessionArgument returns the argument SESSION. It replaces "last" with an ID, and names that session.
