@@ -294,7 +294,7 @@ test-systems: ## one scenario on each of Debian 13, dnf5, SELinux and arm64 in v
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
 # and starts at once. The others cover what needs such a host and is not in the manual.
-LAB_CI_TESTS := SystemDebian13|Readme|Enroll|JoinScript|InstallMistakes|Repositories|Patches|Teams|PersonalAccounts|PersonalAccountAtBoot|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|OneLiners|Resources|RecoveryEmptyMachine|NightUndoRestore
+LAB_CI_TESTS := SystemDebian13|Readme|Enroll|JoinScript|InstallMistakes|Repositories|Patches|Teams|PersonalAccounts|PersonalJobs|PersonalAccountAtBoot|Auditor|LoginPolicy|EmergencyAccess|SessionClient|KillWhileCutOff|Copy|OneLiners|Resources|RecoveryEmptyMachine|NightUndoRestore
 LAB_CI_RUN    = LAB_HOSTS=8 $(LAB_TEST) -timeout 30m $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-lab-ci

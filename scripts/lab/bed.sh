@@ -61,7 +61,7 @@ carry() {
 
 trixie() {
 	bootstrap trixie ca-certificates,udev,kmod,curl
-	carry hello
+	carry hello sudo-rs tmux
 }
 
 sid() {

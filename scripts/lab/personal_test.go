@@ -5,6 +5,7 @@ package lab_test
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -30,13 +31,14 @@ func TestPersonalAccounts(t *testing.T) {
 	// Each step builds on the ones before it.
 	l.checkSameAccountEverywhere()
 	l.checkSSHAndCopies()
-	l.checkLockAfterLastSession()
+	l.checkLockAfterLastJob()
 	l.checkConflicts()
 	l.checkInterruptedCreation()
 	l.checkRoleLosesGroup()
 	l.checkRevocationWhileOff()
 	l.checkHostLeaves()
-	l.checkOlderHost(t)
+	l.checkOlderHosts(t)
+	l.as("posix", "fleet logout").OK().Has(`kills any tmux and nohup jobs that you left running as posix`)
 }
 
 func newAccountsLab(t *testing.T) *accountsLab {
@@ -49,6 +51,15 @@ func newAccountsLab(t *testing.T) *accountsLab {
 		l.ctl.Fleet("node", "label", h.Name(), "role=web").OK()
 	}
 
+	l.ctl.Sh(`set -e
+		fleet role put admins --may StartSession --account +personal --group sudo --label role=web
+		fleet role put devs --may StartSession --account +personal --label role=web`).OK()
+	l.logIn(t, "alice", "bob", "posix")
+	return l
+}
+
+// logIn starts slapd and the console, and logs people in. All get the role devs, and alice also admins.
+func (l *accountsLab) logIn(t *testing.T, people ...string) {
 	slapd, err := os.ReadFile("../sso/slapd.sh")
 	testcheck.NoError(t, err)
 	l.ctl.WriteFile("/srv/slapd.sh", string(slapd))
@@ -61,19 +72,16 @@ func newAccountsLab(t *testing.T) *accountsLab {
 	l.Wait("slapd", time.Minute, func() bool { return l.ctl.HasFile("/srv/slapd.ready") })
 
 	l.ctl.Sh(`set -e; cd /srv
-		fleet role put admins --may StartSession --account +personal --group sudo --label role=web
-		fleet role put devs --may StartSession --account +personal --label role=web
 		fleet role put logins --may CreateLease
 		fleet operator add portal --role logins,admins,devs --new portal.credential
 		fleet sso put corp --ldap ldaps://127.0.0.1:13636 --base-dn dc=example,dc=org --ca ca.pem \
 			--console portal --console-url https://localhost:8443 --console-ca ca.pem \
-			--group frontend=admins --group db-team=devs --group unix=devs`).OK()
+			--group frontend=admins --group frontend=devs --group db-team=devs --group unix=devs`).OK()
 	l.ctl.Start("fleet", "console", "--listen", "127.0.0.1:8443", "--on-voter", "--credential", "/srv/portal.credential",
 		"--tls-cert", "/srv/server.pem", "--tls-key", "/srv/server.key").WaitLog(`https://localhost:8443`)
-	for _, person := range []string{"alice", "bob", "posix"} {
+	for _, person := range people {
 		l.as(person, "fleet login --sso --user "+person+" --password-stdin </srv/password").OK()
 	}
-	return l
 }
 
 // as runs a script with a person's credentials.
@@ -110,6 +118,7 @@ func (l *accountsLab) checkSameAccountEverywhere() {
 	l.as("bob", "fleet exec alice@web1 -- true").Has(`only as \+personal`)
 
 	l.ctl.Fleet("session", "ls", "--user", "bob").OK().Has(`bob@corp`)
+	l.ctl.Fleet("session", "ls", "--user", "root").OK().Has(`personal accounts that could use sudo are not listed`)
 	l.ctl.Fleet("access", "who", "web1", "--account", "root").OK().Has(`alice@corp.*groups sudo`)
 	l.ctl.Sh("fleet export /srv/config && grep -r -A1 Groups /srv/config/roles && fleet diff /srv/config").OK().Has(`sudo`)
 }
@@ -128,7 +137,7 @@ func (l *accountsLab) checkSSHAndCopies() {
 	l.as("bob", "fleet cp --as-root site web1:/etc/").Want(4)
 }
 
-func (l *accountsLab) checkLockAfterLastSession() {
+func (l *accountsLab) checkLockAfterLastJob() {
 	const ssh = "ssh -i /home/bob/.ssh/id_ed25519 -o BatchMode=yes -o StrictHostKeyChecking=no bob@127.0.0.1 true"
 	h := l.web[0]
 	h.Sh("mkdir -p /etc/ssh /run/sshd && ssh-keygen -A && /usr/sbin/sshd -f /dev/null -o UsePAM=yes").OK()
@@ -137,7 +146,11 @@ func (l *accountsLab) checkLockAfterLastSession() {
 	l.as("bob", `fleet exec web1 -- sh -c 'ssh-keygen -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cp ~/.ssh/*.pub ~/.ssh/authorized_keys'`).OK()
 	h.Sh(ssh).OK()
 
+	// The detached process keeps the account usable.
 	session.Stop()
+	h.Sh(ssh).OK()
+
+	h.Sh("pkill -U bob -f 'sleep 901'").OK()
 	l.Wait("the SSH key to stop working", time.Minute, func() bool { return h.Sh(ssh).Code != 0 })
 	h.Sh(ssh).Has(`expired`)
 }
@@ -207,24 +220,36 @@ func (l *accountsLab) checkRevocationWhileOff() {
 }
 
 func (l *accountsLab) checkHostLeaves() {
-	// The process from checkLockAfterLastSession is still there, because bob still has access.
-	l.web[0].Sh("pgrep -U bob -f 'sleep 901'").OK()
-
+	l.hold("bob", l.web[0]).Stop()
 	l.hold("bob", l.web[0])
 	l.ctl.Fleet("node", "rm", "web1", "--yes").OK()
 	l.awaitLocked(l.web[0], "bob")
 }
 
-func (l *accountsLab) checkOlderHost(t *testing.T) {
-	binary, err := os.ReadFile(upgrade.Binary(t, "0.4.0"))
-	testcheck.NoError(t, err)
-
+func (l *accountsLab) checkOlderHosts(t *testing.T) {
 	h := l.web[1]
-	h.Kill()
-	h.WriteFile("/root/fleet", string(binary))
-	h.Sh(`install /root/fleet "$(command -v fleet)"`).OK()
-	h.StartAgent()
-	h.WaitReady()
+	downgrade := func(version string) {
+		binary, err := os.ReadFile(upgrade.Binary(t, version))
+		testcheck.NoError(t, err)
+		h.Kill()
+		h.WriteFile("/root/fleet", string(binary))
+		h.Sh(`install /root/fleet "$(command -v fleet)"`).OK()
+		h.StartAgent()
+		h.WaitReady()
+	}
+
+	// The upgrade of 0.5.0 kills jobs, so it names them first, with a command that lists them.
+	downgrade("0.5.0")
+	l.hold("bob", h).Stop()
+	warning := regexp.MustCompile(`on web2, that can affect .*bob[^:]*: (fleet run .*)`)
+	var match []string
+	l.Wait("the warning about bob's jobs", time.Minute, func() bool {
+		match = warning.FindStringSubmatch(l.ctl.Sh(`fleet upgrade --file "$(command -v fleet)" --dry-run`).Stderr)
+		return match != nil
+	})
+	l.ctl.Sh(match[1]).OK().Has(`sleep 901`)
+
+	downgrade("0.4.0")
 	l.as("bob", "fleet exec web2 -- true").Want(255).Has(`upgrade this host`)
 }
 
@@ -255,10 +280,20 @@ func TestPersonalAccountAtBoot(t *testing.T) {
 	// systemd can load the unit, and start sysinit.target again, while the session is open.
 	h.Sh("systemctl daemon-reload && systemd-run --wait true && id -Gn maya").OK().Has("maya sudo")
 
+	// logind would start her service manager at boot, which fails for a locked account.
+	h.Sh(startLogind + " && loginctl enable-linger maya").OK()
+
 	h.PowerOff()
 	h.Boot()
 	l.Wait("the agent to remove the unit", time.Minute, func() bool {
 		return !h.HasFile("/etc/systemd/system/fleet-lock-maya.service")
 	})
 	h.Sh("cat /root/groups").OK().Has(`^maya\n$`)
+	h.Sh("systemctl list-units --all --no-legend 'user@2*'; ls /var/lib/systemd/linger").OK().Has(`^$`)
+
+	// Jobs survive a stop of the agent, but not its removal.
+	h.WaitReady()
+	h.Fleet("exec", "--credential", "/root/maya", h.Name(), "--", "sh", "-c", "setsid sleep 901 >/dev/null 2>&1 &").OK()
+	h.Fleet("uninstall", "--force", "--yes").OK().Has(`kills the sessions and background jobs of maya`)
+	h.Sh("id -Gn maya; pgrep -r R,S,D,T -U maya").Has(`^maya\n$`)
 }
