@@ -227,7 +227,7 @@ func TestRoleLimitsActivations(t *testing.T) {
 	w.must(w.setRoles("wes", "db"))
 	w.reject(w.join(10, 12), "only on hosts with role=db")
 	w.must(w.setRoles("wes", "viewer"))
-	w.reject(w.join(10, 12), "no longer has that permission")
+	w.reject(w.join(10, 12), "no longer has the permission CreateActivation")
 	w.must(w.setRoles("wes", "web"))
 	w.must(w.join(10, 12))
 	w.allow("wes", w.deactivate(10))
@@ -238,7 +238,7 @@ func TestRoleLimitsActivations(t *testing.T) {
 		w.allow(who, w.activate(20+i, "role=web"))
 		w.must(w.join(20+i, 20+i))
 		end()
-		w.reject(w.join(20+i, 30), "no longer has that permission")
+		w.reject(w.join(20+i, 30), "it depends on the access of its creator")
 	}
 }
 

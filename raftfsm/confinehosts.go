@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
@@ -94,53 +93,20 @@ func (c *confinement) checkDeleteActivation(req *entry.DeleteActivationV1) error
 }
 
 // stillMayEnrol rechecks the permissions of an activation's creator when a host joins, so that
-// the activation does not outlast them. This applies if the creator was a role holder or a
-// lease. For an activation that replaces a host, it also applies if the creator has since
-// become a role holder.
-func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
-	if s.Features() < entry.RoleLevel {
-		return nil
-	}
-
-	// The stored request identifies the creator, whose permissions may have changed since.
-	operation := entry.KindCreateActivation.Operation()
-	row := s.Request(entry.KindCreateActivation, string(a.ID))
-	p, err := identity.ParseProof(row.Proof)
-	if err != nil {
-		return err
-	}
-	atCreation, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp)
-	if err != nil {
-		return err
-	}
-
-	// An error here means that the creator is gone, which matters only if the recheck applies.
-	creator, err := s.Principal(p.Operator, p.Key)
-	stillExists := err == nil
-
-	wasRoleHolder := atCreation.Limited()
-	wasLease := atCreation.Parent != ""
-	isRoleHolder := stillExists && creator.Limited()
-	needsRecheck := wasRoleHolder || wasLease || (isRoleHolder && a.Replaces != "")
-	if !needsRecheck {
-		return nil
-	}
-
-	if !stillExists || creator.Over(s.stamp) || !policy.Of(creator).Has(operation) {
-		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
-			"activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
-			WithHint("create another with: fleet activation create")
-	}
-
-	// Check the original request as if the creator had sent it now.
-	c := newConfinement(s.View, creator, s.stamp)
-	if err := c.check(operation, row.Request); err != nil {
-		return err
+// the activation does not outlast them.
+func (s *step) stillMayEnrol(a *fleet.Activation, creator *activationCreator, n *fleet.Node) error {
+	if err := creator.checkMayEnrol(s.View, s.stamp); err != nil {
+		return errActivationStopped(a, err)
 	}
 
 	// A host chooses its name when it joins, so that could not be checked earlier. A replacement
 	// inherits its name instead.
-	if a.Replaces != "" || c.may.Unlimited(operation) {
+	if !creator.rechecked || a.Replaces != "" {
+		return nil
+	}
+	operation := entry.KindCreateActivation.Operation()
+	c := newConfinement(s.View, creator.current, s.stamp)
+	if c.may.Unlimited(operation) {
 		return nil
 	}
 	return c.checkName(operation, n.ID, n.Name)

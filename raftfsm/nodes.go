@@ -71,11 +71,15 @@ func applyEnrol(s *step, e *entry.Enrol) (any, error) {
 	n.Index = s.index
 
 	// The activation's creator may have lost permissions since they signed it.
-	if err := s.stillMayEnrol(a, n); err != nil {
+	creator, err := findActivationCreator(s.View, a)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.stillMayEnrol(a, creator, n); err != nil {
 		return nil, err
 	}
 	if a.Replaces != "" {
-		if err := s.replace(a, n); err != nil {
+		if err := s.replace(a, creator, n); err != nil {
 			return nil, err
 		}
 	}

@@ -23,7 +23,7 @@ func removeNode(s *step, e *entry.RemoveNode, op *fleet.Operator) (string, error
 	if err != nil {
 		return "", err
 	}
-	n, err := s.findRemovableNode(fleet.NodeID(req.InstanceId))
+	n, err := findRemovableNode(s.View, fleet.NodeID(req.InstanceId))
 	if err != nil {
 		return "", err
 	}
@@ -94,12 +94,12 @@ func answerRemoval(s *step, id string) any { return s.Removal(fleet.NodeID(id)) 
 
 // findRemovableNode returns a node's row, or an error if the node is a voter. Voters are listed in
 // trust.json, which only the root key can change.
-func (s *step) findRemovableNode(id fleet.NodeID) (*fleet.Node, error) {
-	n, err := s.FindNode(id)
+func findRemovableNode(v state.View, id fleet.NodeID) (*fleet.Node, error) {
+	n, err := v.FindNode(id)
 	if err != nil {
 		return nil, err
 	}
-	if s.Trust().HasVoter(id) {
+	if v.Trust().HasVoter(id) {
 		return nil, VoterRemovalError(n)
 	}
 	return n, nil

@@ -38,25 +38,15 @@ func (s *step) checkReplaceable(op *fleet.Operator, id fleet.NodeID) error {
 	if err := checkReplacePermission(op); err != nil {
 		return err
 	}
-	_, err := s.findRemovableNode(id)
+	_, err := findRemovableNode(s.View, id)
 	return err
 }
 
-// replace substitutes an enrolling host for the one that its activation names. It repeats all
-// checks, because the old host or the operator may have been removed since the activation was
-// created.
-func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
-	if r := s.Removal(a.Replaces); r != nil {
-		return fleet.CodeErrorf(fleet.Conflict, "InvalidActivation",
-			"activation %s replaces a host that is no longer in the fleet: %s", a.ID, state.RemovedText(r)).
-			WithHint("join with a new activation: fleet activation create")
-	}
-	old, err := s.findRemovableNode(a.Replaces)
+// replace substitutes an enrolling host for the one that its activation names.
+func (s *step) replace(a *fleet.Activation, creator *activationCreator, n *fleet.Node) error {
+	old, err := findReplacedHost(s.View, a, creator, s.stamp)
 	if err != nil {
-		return err
-	}
-	if err := s.checkActivationCreator(a); err != nil {
-		return err
+		return errActivationStopped(a, err)
 	}
 
 	n.Name = replacementName(old.Name, n.Name)
@@ -66,15 +56,21 @@ func (s *step) replace(a *fleet.Activation, n *fleet.Node) error {
 	return nil
 }
 
-// checkActivationCreator checks that the activation's creator still has the permission to remove hosts.
-func (s *step) checkActivationCreator(a *fleet.Activation) error {
-	op, err := s.Signer(entry.KindCreateActivation, string(a.ID))
-	if err != nil || op.Over(s.stamp) {
-		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
-			"activation %s replaces a host, but its creator, operator %q, no longer has any permissions", a.ID, a.Operator).
-			WithHint("ask another operator to create one: fleet activation create --replaces %s", a.Replaces)
+// findReplacedHost returns the host that an activation replaces. It repeats all checks, because
+// the host or the operator may have been removed since the activation was created.
+func findReplacedHost(v state.View, a *fleet.Activation, creator *activationCreator, now int64) (*fleet.Node, error) {
+	if r := v.Removal(a.Replaces); r != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "it replaces a host that is no longer in the fleet: %s", state.RemovedText(r))
 	}
-	return checkReplacePermission(op)
+	old, err := findRemovableNode(v, a.Replaces)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := creator.checkHasAccess(now); err != nil {
+		return nil, err
+	}
+	return old, checkReplacePermission(creator.current)
 }
 
 // replacementName returns the name of a replacement host: the old host's name, unless that is a node

@@ -154,7 +154,7 @@ func TestReplaceNeedsBothPermissions(t *testing.T) {
 	w.refused(forged, fleet.Unauthenticated)
 	// Revoking the creator invalidates the activation.
 	w.must(w.dismiss("eve"))
-	if err := w.refused(w.join(2, 10), fleet.Denied); !strings.Contains(fmt.Sprint(err), "no longer has any permissions") {
+	if err := w.refused(w.join(2, 10), fleet.Denied); !strings.Contains(fmt.Sprint(err), "operator eve was removed") {
 		t.Errorf("after eve: %v", err)
 	}
 	w.must(w.appoint("eve", 3, "*")) // a new operator with the same name

@@ -7,6 +7,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -44,6 +45,9 @@ type joinToken struct {
 	ID    fleet.ActivationID
 	Token string
 
+	Until    fleet.Instant // 0 if the voters are too old to report it
+	EndsWith string        // the creator's access, if that cuts the token's lifetime short
+
 	Script        string   // installs fleet and joins
 	Platforms     []string // on which Script can install fleet
 	ScriptProblem string   // why Script is empty
@@ -67,7 +71,13 @@ func createActivation(ctx context.Context, c *caller, f activationForm) (t joinT
 	if err != nil {
 		return t, err
 	}
-	t = joinToken{ID: made.Token.Activation, Token: made.Token.Encode()}
+	t = joinToken{ID: made.Token.Activation, Token: made.Token.Encode(), Until: made.Until}
+
+	// A logout from the console keeps the login for the token's sake, so only its expiry matters.
+	const tolerance = time.Minute
+	if made.Until.Nanos() < c.api.Time().Add(o.Lifetime-tolerance).UnixNano() {
+		t.EndsWith = made.EndsWith
+	}
 
 	binaries, err := joinscript.ChooseBinaries(ctx, c.api, nil)
 	if err != nil {

@@ -270,6 +270,7 @@ func TestSharedConsole(t *testing.T) {
 	t.Run("a trusted proxy reports the address", c.testTrustedProxy)
 	t.Run("a revocation does not look like a break-in", c.testRevokedTab)
 	t.Run("logging out ends the login", c.testLogout)
+	t.Run("a join token ends when it says", c.testJoinToken)
 	t.Run("a refused login is recorded", c.testRefusedLogins)
 	t.Run("editing a secret does not read it", c.testSecretEdits)
 	t.Run("an outage locks no account", c.testDirectoryOutage)

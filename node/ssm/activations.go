@@ -25,6 +25,10 @@ type CreateActivationRequest struct {
 type CreateActivationResult struct {
 	ActivationId   string `json:"ActivationId"`
 	ActivationCode string `json:"ActivationCode,omitempty"` // empty if the caller generated the code
+
+	// Fleet extensions, as in Activation.
+	ExpirationDate Time   `json:"ExpirationDate,omitempty"`
+	EndsWith       string `json:"EndsWith,omitempty"`
 }
 
 // DeleteActivationRequest deletes an activation. Hosts that enrolled with it remain.
@@ -74,4 +78,14 @@ type Activation struct {
 	Replaces     string `json:"Replaces,omitempty"`
 	ReplacesName string `json:"ReplacesName,omitempty"`
 	Operator     string `json:"Operator,omitempty"` // the activation's creator
+
+	// Fleet extensions for an activation that depends on its creator's access. If that access expires
+	// first, ExpirationDate is its expiry, and RequestedExpirationDate is set. EndsWith names the access,
+	// such as "lease ci", in that case and for every login.
+	RequestedExpirationDate Time   `json:"RequestedExpirationDate,omitempty"`
+	EndsWith                string `json:"EndsWith,omitempty"`
+
+	// Problem is a fleet extension: why no host can join, although the activation has uses and time left.
+	// Expired is then set too, for clients that know no other sign.
+	Problem string `json:"Problem,omitempty"`
 }

@@ -158,6 +158,14 @@ func (v View) loginOf(l *Lease) *Lease {
 	return nil
 }
 
+// LoginBehind returns l if it is a login, or else the login that asked for it, or nil.
+func (v View) LoginBehind(l *Lease) *Lease {
+	if l.Login != nil {
+		return l
+	}
+	return v.loginOf(l)
+}
+
 // LeaseStatus returns one of the values of fleet.LeaseView.Status.
 func (v View) LeaseStatus(l *Lease, now int64) string {
 	revokedAfterExpiry := l.Withdrawn != 0 && l.Login == nil

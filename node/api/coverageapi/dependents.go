@@ -184,8 +184,11 @@ func (l *dependentList) addProviders() {
 
 func (l *dependentList) addActivations() {
 	for _, a := range l.store.Activations() {
-		usable := a.Used < a.Limit && a.Expires > l.now
-		if usable && l.isSigner(entry.KindCreateActivation, string(a.ID)) {
+		isOpen := a.Used < a.Limit && a.Expires > l.now
+		if !isOpen || !l.isSigner(entry.KindCreateActivation, string(a.ID)) {
+			continue
+		}
+		if raftfsm.ActivationTermsAt(l.store.View, a, l.now).Problem == nil {
 			l.add("activation", string(a.ID), l.scope.SeesActivation(a))
 		}
 	}

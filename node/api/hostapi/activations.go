@@ -11,6 +11,7 @@ import (
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -58,26 +59,39 @@ func (h *Handlers) DescribeActivations(_ context.Context, c *apicall.Call, store
 	now := h.FleetTime().UnixNano()
 	result := &ssm.DescribeActivationsResult{ActivationList: make([]ssm.Activation, 0, len(page)), NextToken: next}
 	for _, a := range page {
-		request := requests.Request(a.ID)
-		result.ActivationList = append(result.ActivationList, ssm.Activation{
-			ActivationId:        string(a.ID),
-			Description:         a.Description,
-			DefaultInstanceName: a.DefaultName,
-			RegistrationLimit:   int(a.Limit),
-			RegistrationsCount:  int(a.Used),
-			ExpirationDate:      ssm.TimeOf(a.Expires),
-			Expired:             a.Expires <= now,
-			CreatedDate:         ssm.TimeOf(a.Created),
-			Tags:                ssmview.Tags(a.Labels),
-			Replaces:            string(a.Replaces),
-			ReplacesName:        clusterview.HostName(store, a.Replaces),
-			Operator:            string(a.Operator),
-			IamRole:             request.IamRole,
-			LiteralTags:         request.LiteralTags,
-			DefaultLimit:        hasDefaultLimit(store, a.ID),
-		})
+		result.ActivationList = append(result.ActivationList, describeActivation(store, a, requests.Request(a.ID), now))
 	}
 	return result, nil
+}
+
+func describeActivation(store *state.Store, a *fleet.Activation, request entry.CreateActivationV1, now int64) ssm.Activation {
+	terms := raftfsm.ActivationTermsAt(store.View, a, now)
+	view := ssm.Activation{
+		ActivationId:        string(a.ID),
+		Description:         a.Description,
+		DefaultInstanceName: a.DefaultName,
+		RegistrationLimit:   int(a.Limit),
+		RegistrationsCount:  int(a.Used),
+		ExpirationDate:      ssm.TimeOf(terms.Until),
+		Expired:             terms.Until <= now || terms.Problem != nil,
+		EndsWith:            terms.EndsWith,
+		CreatedDate:         ssm.TimeOf(a.Created),
+		Tags:                ssmview.Tags(a.Labels),
+		Replaces:            string(a.Replaces),
+		ReplacesName:        clusterview.HostName(store, a.Replaces),
+		Operator:            string(a.Operator),
+		IamRole:             request.IamRole,
+		LiteralTags:         request.LiteralTags,
+		DefaultLimit:        hasDefaultLimit(store, a.ID),
+	}
+
+	if terms.Until != a.Expires {
+		view.RequestedExpirationDate = ssm.TimeOf(a.Expires)
+	}
+	if terms.Problem != nil {
+		view.Problem = terms.Problem.Error()
+	}
+	return view
 }
 
 // hasDefaultLimit reports whether an activation was requested without a RegistrationLimit.

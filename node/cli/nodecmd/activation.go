@@ -37,7 +37,8 @@ func ActivationCommand(env *cmdenv.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "create", Usage: "create an activation and print its join token",
 				Description: `Create an activation and print its join token, once. Anyone with the token can enroll
-up to --limit hosts until it expires. The hosts get the activation's labels.
+up to --limit hosts until it expires. The hosts get the activation's labels. If you use
+a login or a lease, the token ends with it, also when you log out.
 
 With --script, print a shell script instead. It downloads fleet from a voter, verifies
 its SHA-256 and joins, and retries while the voters are unreachable.
@@ -67,7 +68,10 @@ Examples:
 			}, cmdenv.NoArgs, cmdenv.WithFormatCheck(activationCreate)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
-				Description: `Example:
+				Description: `EXPIRES is "stopped" if hosts cannot join for another reason than the activation's own
+expiry or limit, such as the end of its creator's login. "fleet activation show" has it.
+
+Example:
   fleet activation ls` + cmdenv.RequestExits,
 				Flags: cmdenv.ReadFlags(),
 			}, cmdenv.NoArgs, cmdenv.Connected(activationLs)),
@@ -124,6 +128,9 @@ func noteActivation(env *cmdenv.Env, made *access.Activation) {
 		env.Say("nothing to do: the activation already exists")
 	} else if n := made.Replaces; n != nil {
 		env.Say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
+	}
+	if note := made.EndNote(); note != "" {
+		env.Notes([]string{note})
 	}
 }
 
@@ -254,6 +261,8 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 			"created", display.Date(fleet.Instant(a.CreatedDate)),
 			"by", a.Operator,
 			"expires", display.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env, a),
+			"ends with", a.EndsWith,
+			"problem", a.Problem,
 			"name", a.DefaultInstanceName,
 			"labels", display.LabelText(labelsOf(a.Tags)),
 			"replaces", replaces,
@@ -264,6 +273,9 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 // expiry formats the time until an activation expires. The server's Expired flag overrides the
 // local clock.
 func expiry(env *cmdenv.Env, a ssm.Activation) string {
+	if a.Problem != "" {
+		return "stopped"
+	}
 	if a.Expired {
 		return "expired"
 	}

@@ -22,7 +22,7 @@ func warnOfOldTokens(ctx context.Context, env *cmdenv.Env, api *client.Client) {
 
 	usable := 0
 	for _, a := range all {
-		if !a.Expired && a.RegistrationsCount < a.RegistrationLimit {
+		if access.Usable(a) {
 			usable++
 		}
 	}

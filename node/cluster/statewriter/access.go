@@ -88,9 +88,7 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	if suspended {
 		view.Reason = holder.Expiry()
 	}
-	if !holder.EndsWithParent { // a role's MaxDuration can shorten the lease
-		view.Until = fleet.InstantOf(holder.Until)
-	}
+	view.Until = fleet.InstantOf(holder.Until) // the parent's expiry and a role's MaxDuration can shorten the lease
 	return view
 }
 

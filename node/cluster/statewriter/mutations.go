@@ -18,6 +18,7 @@ import (
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
@@ -102,7 +103,15 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(ssm.CreateActivationResult{ActivationId: string(activation.ID)})
+
+	// The answer to a retry can be an activation that has since been revoked.
+	result := ssm.CreateActivationResult{ActivationId: string(activation.ID)}
+	if store := c.cfg.FSM.Store().Snapshot(); store.Activation(activation.ID) != nil {
+		terms := raftfsm.ActivationTermsAt(store.View, activation, activation.Created)
+		result.ExpirationDate = ssm.TimeOf(terms.Until)
+		result.EndsWith = terms.EndsWith
+	}
+	return json.Marshal(result)
 }
 
 func (c *Control) deleteActivation(ctx context.Context, body, proof []byte) ([]byte, error) {

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -62,17 +63,28 @@ func (s *Survey) addActivation(a *fleet.Activation) {
 	if a.Used >= a.Limit || s.expiredLongAgo(a.Expires) {
 		return
 	}
-	expired := s.in.Stamp >= a.Expires
-	shortLived := a.Expires-a.Created <= int64(shortLife)
-	if expired && shortLived {
+	terms := raftfsm.ActivationTermsAt(s.store.View, a, s.in.Stamp)
+	expired := s.in.Stamp >= terms.Until
+	shortLived := terms.Until-a.Created <= int64(shortLife)
+	if s.expiredLongAgo(terms.Until) || (expired && shortLived) {
 		return // it was meant to expire
 	}
 
 	w := s.add(Activation, string(a.ID))
 	w.Owner = a.Operator
-	w.Until = a.Expires
+	w.Until = terms.Until
 	w.remedy = "replace it with: fleet activation create"
-	s.checkExpiry(w, a.Created)
+
+	_, creatorErr := s.store.Signer(entry.KindCreateActivation, string(a.ID))
+	switch {
+	case terms.Problem == nil || expired:
+		s.checkExpiry(w, a.Created)
+	case shortLived || creatorErr != nil:
+		// No warning: a revocation or logout is meant to end it, and a suspended lease has its own.
+		w.Stopped = terms.Problem.Error()
+	default:
+		w.markStopped(terms.Problem)
+	}
 }
 
 // addLease adds a temporary credential. One that was issued by single sign-on is listed as a Login.

@@ -1,6 +1,7 @@
 package ssmnodes
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -27,7 +28,8 @@ func activationOperations() []call.Operation {
 		},
 		{
 			Name: "DescribeActivations", Serve: call.Handle(describeActivations),
-			Note: "For Terraform, a `RegistrationLimit` that you omitted is 0 instead of 1, so that it does not replace the activation.",
+			Note: "`ExpirationDate` is that of the creator's lease or login if it is earlier, and `Expired` is true once that access ends. " +
+				"Terraform gets the date that you requested, and 0 for an omitted `RegistrationLimit`, so that it does not replace the activation.",
 		},
 		{Name: "DeleteActivation", Serve: call.Handle(deleteActivation)},
 	}
@@ -56,6 +58,9 @@ func createActivation(ctx context.Context, c *call.Call, req *model.CreateActiva
 	if err != nil {
 		return nil, c.ForwardedError(err)
 	}
+	if note := made.EndNote(); note != "" {
+		c.Warn(note)
+	}
 	return &model.CreateActivationResult{ActivationId: string(made.Token.Activation), ActivationCode: made.Token.ActivationCode()}, nil
 }
 
@@ -74,13 +79,20 @@ func describeActivations(
 		}
 		found.ActivationList[i].Tags = ssmtags.MapKeys(a.Tags, toTag)
 
-		// Terraform knows no default for the limit. It would take 1 for a change, and replace the activation
-		// at every run. To Terraform, 0 means unset.
-		if a.DefaultLimit && strings.Contains(c.UserAgent, "terraform-provider-aws/") {
-			found.ActivationList[i].RegistrationLimit = 0
+		if strings.Contains(c.UserAgent, "terraform-provider-aws/") {
+			restoreRequested(&found.ActivationList[i])
 		}
 	}
 	return shapes.Convert[*model.DescribeActivationsResult](found), nil
+}
+
+// restoreRequested gives an activation the values of its request. Terraform would take any other
+// value for a change, and replace the activation at every run.
+func restoreRequested(a *ssm.Activation) {
+	if a.DefaultLimit {
+		a.RegistrationLimit = 0 // to Terraform, 0 means unset
+	}
+	a.ExpirationDate = cmp.Or(a.RequestedExpirationDate, a.ExpirationDate)
 }
 
 func deleteActivation(ctx context.Context, c *call.Call, req *model.DeleteActivationRequest) (*model.DeleteActivationResult, error) {

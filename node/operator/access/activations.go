@@ -47,6 +47,19 @@ type Activation struct {
 	Token    identity.JoinToken
 	Replaces *fleet.NodeView
 	Existed  bool // TokenFile already held the token of an equal, unexpired activation
+
+	// EndsWith names the caller's access, such as their login, if the token can end with it. Until is
+	// then the time at which the token ends at the latest.
+	EndsWith string
+	Until    fleet.Instant
+}
+
+// EndNote tells the creator of a token that it ends with their access. It returns "" if it does not.
+func (a *Activation) EndNote() string {
+	if a.EndsWith == "" {
+		return ""
+	}
+	return fmt.Sprintf("the token ends with %s: on %s at the latest", a.EndsWith, operator.Date(a.Until))
 }
 
 // Activations returns all activations.
@@ -134,6 +147,9 @@ func (a *Activation) register(ctx context.Context, api *client.Client, req *ssm.
 	if err := ops.CreateActivation.Call(ctx, api, *req, &created); err != nil {
 		return err
 	}
+
+	a.EndsWith = created.EndsWith
+	a.Until = fleet.Instant(created.ExpirationDate)
 	a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
 	return err
 }

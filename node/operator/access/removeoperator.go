@@ -53,16 +53,26 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 	return nil
 }
 
-// revokeActivations revokes the activations created by an operator that hosts could still use to join.
+// revokeActivations revokes a removed operator's activations that have uses and time left. Below
+// feature level 8, some of them would keep working otherwise.
 func revokeActivations(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
-	all, err := usableActivations(ctx, api, name)
+	all, err := Activations(ctx, api)
 	if err != nil {
 		return err
 	}
 
 	for _, a := range all {
+		stopped := a.Problem != ""
+		if a.Operator != string(name) || !(Usable(a) || stopped) {
+			continue
+		}
+
 		left := a.RegistrationLimit - a.RegistrationsCount
 		err := RevokeActivation(ctx, api, a.ActivationId)
+		if fleet.KindOf(err) == fleet.Denied && stopped {
+			note(fmt.Sprintf("activation %s no longer works", a.ActivationId))
+			continue
+		}
 		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
 			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
 				a.ActivationId, name))
@@ -87,23 +97,21 @@ func usableActivations(ctx context.Context, api *client.Client, name fleet.Opera
 	}), nil
 }
 
-// OpenCommands warns about a removed operator's recent commands that are still running.
+// OpenCommands warns about a removed operator's commands that are still running.
 func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorName) (warnings []fleet.Warning) {
-	var newest ssm.ListCommandsResult
-	const recentCommands = 50
 	req := ssm.ListCommandsRequest{
-		MaxResults: recentCommands,
-		Filters:    []ssm.CommandFilter{{Key: ssm.PersonFilter, Value: string(name)}},
+		Filters: []ssm.CommandFilter{{Key: ssm.PersonFilter, Value: string(name)}, {Key: "ExecutionStage", Value: "Executing"}},
 	}
-	err := ops.ListCommands.Call(ctx, api, req, &newest)
+	page := func(p *ssm.ListCommandsResult) ([]ssm.Command, string) { return p.Commands, p.NextToken }
+	open, err := operator.List(ctx, api, ops.ListCommands, &req, &req.NextToken, page)
 	if run.UseOperatorFilter(&req, err) { // an older voter rejected the filter, and req now has another
-		err = ops.ListCommands.Call(ctx, api, req, &newest)
+		open, err = operator.List(ctx, api, ops.ListCommands, &req, &req.NextToken, page)
 	}
-	if err != nil {
-		return nil // best effort: the removal itself succeeded
+	if err != nil { // the removal itself succeeded
+		return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether commands from %s are still running: %v", name, err)}}
 	}
 
-	for _, cmd := range newest.Commands {
+	for _, cmd := range open {
 		if cmd.DocumentName == sessionwire.Document {
 			continue // the host closes the session of a revoked operator
 		}

@@ -41,8 +41,8 @@ func EndIfUnused(ctx context.Context, api *client.Client, keys []fleet.PublicKey
 }
 
 // inUse reports whether ending the caller's login could stop anything: approved access, a command, a
-// session, a detached process, a run or a waiting request. It considers all of the person's logins,
-// because a later one keeps the work of an earlier one going.
+// session, a detached process, a run, a waiting request or a join token. It considers all of the
+// person's logins, because a later one keeps the work of an earlier one going.
 func inUse(ctx context.Context, api *client.Client) (bool, error) {
 	person := api.Operator()
 
@@ -72,6 +72,15 @@ func inUse(ctx context.Context, api *client.Client) (bool, error) {
 		return false, err
 	}
 	if len(approved) > 0 {
+		return true, nil
+	}
+
+	activations, err := access.Activations(ctx, api)
+	if err != nil {
+		return false, err
+	}
+	isOwnAndUsable := func(a ssm.Activation) bool { return a.Operator == string(person) && access.Usable(a) }
+	if slices.ContainsFunc(activations, isOwnAndUsable) {
 		return true, nil
 	}
 

@@ -2,13 +2,15 @@ import { useState } from "preact/hooks";
 import type { FleetNodeView, JoinToken, SsmActivation } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
+import { fleetStatus } from "../../api/status";
+import { useStore } from "../../store";
 import { Field } from "../../ui/forms";
 import { splitLabels } from "../../ui/HostPicker";
 import { Message } from "../../ui/Message";
 import { Card, CommandLine, CopyButton, Page } from "../../ui/Page";
 import { Cut, Empty, Failure, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
-import { count, flag } from "../../ui/text";
+import { count, date, flag } from "../../ui/text";
 import { HostLink, Labels, Status, Time } from "../../ui/values";
 import { ActionButton } from "../windows/ActionButton";
 
@@ -24,6 +26,7 @@ export function Join(_: { path: string[] }) {
 
   const choices = useQuery("selection.choices", {}).data;
   const tokens = useQuery("activations.list", {}, { every: 5 });
+  const accessEnds = useStore(fleetStatus)?.Until;
   const create = useAction("activations.create");
   const [made, setMade] = useState<JoinToken & { limit: number }>();
 
@@ -56,7 +59,12 @@ export function Join(_: { path: string[] }) {
             />
             <Field label="Number of hosts" {...field("limit")} required help="1 to 1000" />
             {Limit === 1 && <Field label="Name" {...field("Name")} placeholder="The system's host name" />}
-            <Field label="Token is valid for" {...field("Lifetime")} options={lifetimes} />
+            <Field
+              label="Token is valid for"
+              {...field("Lifetime")}
+              options={lifetimes}
+              help={accessEnds ? `It can end earlier with your access, which lasts until ${date(accessEnds)}` : undefined}
+            />
           </div>
           <Failure problem={create.problem} />
           <div class="row">
@@ -121,6 +129,13 @@ function Arrivals({ token, onAgain }: { token: JoinToken & { limit: number }; on
         </button>
       }
     >
+      {token.EndsWith && (
+        <p>
+          <strong>
+            This token is valid only until {date(token.Until)}, because it ends with {token.EndsWith}.
+          </strong>
+        </p>
+      )}
       <JoinScript token={token} />
       <p>If the host already has fleet, this is enough:</p>
       <CommandLine label="Join command" line={`echo ${token.Token} | fleet join --token-file -`} />
