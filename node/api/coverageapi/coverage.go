@@ -153,7 +153,7 @@ func revocationEffects(sc *scope.Scope, before, after *state.Store, changes []fl
 	var created []fleet.Consequence
 	if sc.All {
 		for _, change := range changes {
-			if name, ok := revokedPerson(change, after); ok {
+			if name, ok := revokedName(change, after); ok {
 				created = append(created, review.ListLeftovers(before.View, after.View, name, now)...)
 			}
 		}
@@ -166,8 +166,9 @@ func revocationEffects(sc *scope.Scope, before, after *state.Store, changes []fl
 	return append(open, created...)
 }
 
-// revokedPerson returns the operator whom a change deletes, or the person whose logins it revokes.
-func revokedPerson(change fleet.ProposedChange, after *state.Store) (name fleet.OperatorName, ok bool) {
+// revokedName returns the operator whom a change deletes, the person whose logins it revokes, or the
+// lease that it revokes. A logout revokes nobody.
+func revokedName(change fleet.ProposedChange, after *state.Store) (name fleet.OperatorName, ok bool) {
 	// A DeleteOperatorRequest has the same field Name, so one type decodes both requests.
 	var req fleet.RevokeLeaseRequest
 	if err := json.Unmarshal(change.Body, &req); err != nil {
@@ -179,7 +180,7 @@ func revokedPerson(change fleet.ProposedChange, after *state.Store) (name fleet.
 	case ops.DeleteOperator.Name:
 		return name, after.Operator(name) == nil // the operator remains if the change was rejected
 	case ops.RevokeLease.Name:
-		return name, req.Person
+		return name, req.Person || !after.IsPerson(name)
 	}
 	return "", false
 }

@@ -2,8 +2,8 @@ package review
 
 // Revoking a person's access does not undo what they have set up. This file lists what remains, so that an
 // administrator can review it: the operators that they created, the leases (temporary credentials) that they
-// issued, the definitions and targets that they last changed, and the hosts on which they had sessions.
-// before and after are the fleet's state without and with the revocation.
+// issued or approved, the definitions and targets that they last changed, and the hosts that they enrolled.
+// processes.go adds what they left running. before and after are the fleet's state without and with the revocation.
 
 import (
 	"fmt"
@@ -16,34 +16,37 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
+	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
-// ListLeftovers returns what a person has set up that still exists in after, and that does not depend on them.
+// ListLeftovers returns what a person or lease has set up that still exists in after, and that does not
+// depend on them. It also returns what happens to their processes.
 func ListLeftovers(before, after state.View, person fleet.OperatorName, now int64) []fleet.Consequence {
 	change := accessChange{before: before, after: after, now: now}
-	all := change.remainingOperators(person)
-	all = append(all, change.remainingLeases(person)...)
-	all = append(all, change.remainingDefinitions(person)...)
+	return slices.Concat(
+		change.remainingOperators(person),
+		change.remainingLeases(person),
+		change.remainingApprovals(person),
+		change.remainingDefinitions(person),
+		change.remainingTargets(person),
+		change.remainingHosts(person),
+		change.processConsequences(person),
+	)
+}
 
-	var targets []string
-	for _, t := range after.SavedTargets() {
-		if t.Operator == person {
-			targets = append(targets, string(t.Name))
-		}
-	}
-	if len(targets) > 0 {
-		message := fmt.Sprintf("%s last changed target %s", person, fleet.FewOf(targets))
-		all = append(all, leftover("target", fleet.FewOf(targets), message, "to review them: fleet target ls"))
-	}
+// signedBy reports whether a person, or a lease of theirs, signed a proof. person can also name that lease.
+func (a accessChange) signedBy(proof []byte, person fleet.OperatorName) bool {
+	return a.before.PersonOf(proof) == person || signer(proof) == person
+}
 
-	if hosts := nodeset.Fold(visitedHosts(before, person)); hosts != "" {
-		message := fmt.Sprintf("%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
-		remedy := fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person)
-		all = append(all, leftover("host", hosts, message, remedy))
+// namedSince returns the time before which a name may have belonged to an earlier operator.
+func (a accessChange) namedSince(person fleet.OperatorName) int64 {
+	if o := a.before.Operator(person); o != nil {
+		return o.Created
 	}
-	return all
+	return 0
 }
 
 func leftover(typ, name, message, remedy string) fleet.Consequence {
@@ -120,6 +123,25 @@ func (a accessChange) remainingLeases(person fleet.OperatorName) (all []fleet.Co
 	return all
 }
 
+// remainingApprovals returns the leases that a person approved for others. An approval cannot lapse
+// once its request is granted.
+func (a accessChange) remainingApprovals(person fleet.OperatorName) (all []fleet.Consequence) {
+	const roleStep = 0 // the step at which the request for a role is answered
+	isOwn := func(approval *state.Request) bool { return a.signedBy(approval.Proof, person) }
+
+	for _, l := range a.after.Leases() {
+		if l.Execution == "" || a.after.LeaseStatus(l, a.now) != fleet.LeaseActive {
+			continue
+		}
+		approvals := a.after.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(l.Execution, fleet.SignalApprove, roleStep))
+		if slices.ContainsFunc(approvals, isOwn) {
+			message := fmt.Sprintf("lease %s of %s, which %s approved, keeps its access: %s", l.Name, l.Parent, person, describeAccess(l.Holder()))
+			all = append(all, leftover("lease", string(l.Name), message, "to end it: fleet revoke "+string(l.Name)))
+		}
+	}
+	return all
+}
+
 // remainingDefinitions returns, by type, the definitions whose newest version a person wrote.
 func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fleet.Consequence) {
 	for _, typ := range definition.Types {
@@ -134,7 +156,7 @@ func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fle
 				continue
 			}
 			request := a.after.DefineRequest(newest.Index)
-			if request != nil && a.before.PersonOf(request.Proof) == person {
+			if request != nil && a.signedBy(request.Proof, person) {
 				names = append(names, d.Name)
 			}
 		}
@@ -148,35 +170,41 @@ func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fle
 	return all
 }
 
-// visitedHosts returns the hosts of a person's ended sessions that are still stored, and whose
-// processes can outlast the person's access.
-func visitedHosts(v state.View, person fleet.OperatorName) []string {
-	open := map[fleet.CommandID]bool{}
-	for _, c := range v.OpenCommands() {
-		open[c.ID] = true
+// remainingTargets returns the saved targets that a person last changed.
+func (a accessChange) remainingTargets(person fleet.OperatorName) []fleet.Consequence {
+	var names []string
+	for _, t := range a.after.SavedTargets() {
+		request := a.after.Request(entry.KindPutTarget, string(t.Name))
+		if request != nil && a.signedBy(request.Proof, person) {
+			names = append(names, string(t.Name))
+		}
 	}
-	var since int64 // an earlier operator may have had the name
-	if o := v.Operator(person); o != nil {
-		since = o.Created
+	if len(names) == 0 {
+		return nil
 	}
 
-	hosts := map[string]bool{}
-	for _, c := range v.AllCommands() {
-		endedSession := c.DocumentName == entry.SessionDocument && !open[c.ID]
-		if !endedSession || c.Created < since {
-			continue
-		}
+	message := fmt.Sprintf("%s last changed target %s", person, fleet.FewOf(names))
+	return []fleet.Consequence{leftover("target", fleet.FewOf(names), message, "to review them: fleet target ls")}
+}
 
-		// Hosts kill the processes of a personal account. Only a group such as sudo lets it start others.
-		confined := c.Personal != nil && len(c.Personal.Groups) == 0
-		if confined {
-			continue
-		}
-		if v.CommandPerson(c) == person && v.Host(c.Targets[0]) != nil {
-			hosts[v.Host(c.Targets[0]).Name] = true
+// remainingHosts returns the hosts that joined with a person's tokens. One of them could be the
+// person's own machine, which can go on reading the secrets that are granted to its labels.
+func (a accessChange) remainingHosts(person fleet.OperatorName) []fleet.Consequence {
+	since := a.namedSince(person)
+	var names []string
+	for _, n := range a.after.Nodes() {
+		request := a.after.Request(entry.KindCreateActivation, string(n.Activation)) // nil for the first host
+		if request != nil && request.Stamp >= since && a.signedBy(request.Proof, person) {
+			names = append(names, n.Name)
 		}
 	}
-	return slices.Collect(maps.Keys(hosts))
+	if len(names) == 0 {
+		return nil
+	}
+
+	hosts := nodeset.Fold(names)
+	message := fmt.Sprintf("hosts that joined with tokens from %s stay in the fleet: %s", person, hosts)
+	return []fleet.Consequence{leftover("host", hosts, message, "to remove one that you do not recognize: fleet node rm NAME")}
 }
 
 func signer(proof []byte) fleet.OperatorName {

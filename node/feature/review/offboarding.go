@@ -46,15 +46,16 @@ func OpenWorkConsequences(before, after state.View, now int64, sees Visible) (al
 type affectedWork struct {
 	fleet.Consequence
 	details string // follows the type and name in the message
+	queued  string // follows "keeps running"
 }
 
 // describe adds the message. Work that is not visible to the caller is reported anonymously.
 func (w *affectedWork) describe(visible bool) fleet.Consequence {
-	one, details := w.Consequence, w.details
+	one, details, queued := w.Consequence, w.details, w.queued
 	if !visible {
 		one.Name = "(outside your roles)"
 		one.Remedy = ""
-		details = ""
+		details, queued = "", ""
 	}
 
 	switch what := one.Type + " " + one.Name + details; one.Effect {
@@ -63,7 +64,7 @@ func (w *affectedWork) describe(visible bool) fleet.Consequence {
 	case fleet.EffectNarrows:
 		one.Message = "this change takes permissions from " + what + ", so its next steps and its cleanup can fail"
 	default:
-		one.Message = what + " keeps running"
+		one.Message = what + " keeps running" + queued
 	}
 	return one
 }
@@ -162,6 +163,19 @@ func (a accessChange) effectOnCommand(c *fleet.Command) *affectedWork {
 			Remedy: "to stop it: fleet command cancel " + string(c.ID),
 		},
 		details: " (" + c.DocumentName + ")",
+		queued:  describeQueued(c),
+	}
+}
+
+// describeQueued says on how many hosts a command has yet to start, or returns "" if on none.
+func describeQueued(c *fleet.Command) string {
+	switch waiting := c.Count(fleet.Pending, fleet.Staged, fleet.Released); waiting {
+	case 0:
+		return ""
+	case 1:
+		return ", and can still start on 1 host"
+	default:
+		return fmt.Sprintf(", and can still start on %d hosts", waiting)
 	}
 }
 
