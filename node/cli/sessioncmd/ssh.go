@@ -26,10 +26,14 @@ func SSHConfigCommand(env *cmdenv.Env) *cli.Command {
 Hosts need no SSH server or authorized keys. ssh uses the first value that it finds for
 each setting, so the command warns if your ~/.ssh/config overrides these lines.
 
+To use another context, such as approved access, set FLEET_CONTEXT when you run ssh. Or
+add its own lines with --context: for ROLE@FLEET, they connect to HOST.FLEET_ROLE.
+
 Examples:
   fleet ssh-config >> ~/.ssh/config
   ssh web1.acme
   rsync -a site/ web1.acme:/srv/site/
+  FLEET_CONTEXT=db-admin@acme scp dump.sql db1.acme:
   ansible all -i web1.acme,web2.acme -m setup` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.User.Default("root").Define("log in as the user `NAME` unless another is given (default: your personal account if a role gives one, or root)", "u"),
@@ -72,14 +76,27 @@ func sshConfig(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cred, path, err := env.Credential(c)
+	which, err := env.Choose(c)
+	if err != nil {
+		return env.NameFleet(c, err)
+	}
+	cred, err := which.Load()
 	if err != nil {
 		return env.NameFleet(c, err)
 	}
 
-	command, err := proxyCommandLine(env, c, program, path)
+	domain, err := sshDomain(env, which, cred.Name)
 	if err != nil {
 		return err
+	}
+	command, err := proxyCommandLine(env, c, program, which.Path)
+	if err != nil {
+		return err
+	}
+
+	var guard string
+	if domain == cred.Name && followsEnvironment(env, which.Path) {
+		guard = sharingGuard(cred.Name)
 	}
 
 	user := opt.User.Get(c)
@@ -91,8 +108,8 @@ func sshConfig(env *cmdenv.Env, c *cli.Context) error {
 	// GlobalKnownHostsFile applies even if an earlier "Host *" sets UserKnownHostsFile. ssh
 	// expands % tokens only in the latter.
 	section := fmt.Sprintf(`
-# The hosts of %[1]s, for ssh and all that uses it: ssh HOST.%[1]s
-Host *.%[1]s
+# The hosts of %[6]s, for ssh and all that uses it: ssh HOST.%[1]s
+%[7]sHost *.%[1]s
     ProxyCommand %[2]s %%r@%%h
     User %[3]s
     UserKnownHostsFile "%[4]s"
@@ -102,11 +119,11 @@ Host *.%[1]s
     ForwardAgent no
     ForwardX11 no
     ServerAliveInterval 30
-`, cred.Name, command, user, escapeSSHTokens(known), known)
+`, domain, command, user, escapeSSHTokens(known), known, cred.Name, guard)
 	fmt.Fprint(env.Out, section)
 
 	// Check after printing, because the output may go to a file that the configuration includes.
-	warnOfOverrides(c.Context, env, section, cred.Name)
+	warnOfOverrides(c.Context, env, section, domain)
 	return nil
 }
 
@@ -159,9 +176,9 @@ func hasPersonalAccount(env *cmdenv.Env, c *cli.Context, cred identity.Credentia
 }
 
 // warnOfOverrides warns if the user's SSH configuration takes precedence over section.
-func warnOfOverrides(ctx context.Context, env *cmdenv.Env, section, fleetName string) {
+func warnOfOverrides(ctx context.Context, env *cmdenv.Env, section, domain string) {
 	file := filepath.Join(env.Home, ".ssh", "config")
-	overrides, err := sshOverrides(ctx, file, section, "host."+fleetName)
+	overrides, err := sshOverrides(ctx, file, section, "host."+domain)
 	if err != nil {
 		env.Notes([]string{fmt.Sprintf("cannot check whether %s overrides these settings: %s", file, err)})
 		return
@@ -170,7 +187,7 @@ func warnOfOverrides(ctx context.Context, env *cmdenv.Env, section, fleetName st
 	if len(overrides) > 0 {
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("earlier lines in %s override fleet's settings: %s", file, strings.Join(overrides, ", ")),
-			Remedy:  fmt.Sprintf(`ssh uses the first value that it finds: put the new "Host *.%s" section above those lines`, fleetName),
+			Remedy:  fmt.Sprintf(`ssh uses the first value that it finds: put the new lines for *.%s above those lines`, domain),
 		}})
 	}
 }
@@ -194,8 +211,13 @@ func proxy(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) err
 		return err
 	}
 
-	o.Qualified = true // ssh passes HOST.FLEET
-	session, err := openSession(env, c, host, o)
+	qualified, err := selectProxyContext(env, c, host)
+	if err != nil {
+		return err
+	}
+
+	o.Qualified = true
+	session, err := openSession(env, c, qualified, o)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,12 +52,26 @@ func sshOverrides(ctx context.Context, file, section, host string) ([]string, er
 			overrides = append(overrides, name+" "+cmp.Or(effective[key], "none"))
 		}
 	}
+
+	if !strings.Contains(section, noSharing) {
+		return overrides, nil
+	}
+
+	// The section turns off sharing only while the environment selects a context.
+	withContext, err := sshSettings(ctx, string(existing)+section, host, "FLEET_CONTEXT=other")
+	if err != nil {
+		return nil, err
+	}
+	if path := withContext["controlpath"]; path != "" {
+		overrides = append(overrides, "ControlPath "+path)
+	}
 	return overrides, nil
 }
 
 // sshSettings returns the settings that a configuration gives a host, by lowercase name. It
 // asks ssh, which knows how to apply Include and Match. "ssh -G" does not connect.
-func sshSettings(ctx context.Context, config, host string) (map[string]string, error) {
+// variables are added to its environment, each as NAME=VALUE.
+func sshSettings(ctx context.Context, config, host string, variables ...string) (map[string]string, error) {
 	file, err := os.CreateTemp("", "fleet-ssh-config-")
 	if err != nil {
 		return nil, err
@@ -69,7 +84,11 @@ func sshSettings(ctx context.Context, config, host string) (map[string]string, e
 
 	ctx, cancel := context.WithTimeout(ctx, sshCheckTimeout)
 	defer cancel()
-	out, err := process.UserTool(ctx, "ssh", "-G", "-F", file.Name(), "-o", "CanonicalizeHostname=no", host)
+	command := []string{"ssh", "-G", "-F", file.Name(), "-o", "CanonicalizeHostname=no", host}
+	if len(variables) > 0 {
+		command = slices.Concat([]string{"env"}, variables, command)
+	}
+	out, err := process.UserTool(ctx, command[0], command[1:]...)
 	if err != nil {
 		return nil, fmt.Errorf("ssh -G %s: %w", host, err)
 	}
