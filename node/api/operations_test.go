@@ -210,8 +210,10 @@ func TestListTags(t *testing.T) {
 func TestDescribeActivations(t *testing.T) {
 	f := newFixture(t)
 	id := func(i int) fleet.ActivationID { return fleet.ActivationID(uuid(i)) }
+	proof := identity.SignProof(f.cred.Key, identity.Proof{Fleet: f.cred.Fleet, Operator: f.cred.Operator, Key: f.key().ID(), Operation: "CreateActivation", NotAfter: 1})
 	f.write(func(txn *state.Txn) {
 		for i := range 60 {
+			txn.PutRequest(&state.Request{Kind: entry.KindCreateActivation, Object: string(id(i)), Stamp: epoch.UnixNano(), Proof: proof})
 			txn.PutActivation(&fleet.Activation{
 				ID: id(i), Key: newKey(t).Public(), Limit: 5, Used: uint32(i % 5), Expires: epoch.Add(time.Duration(i-1) * time.Hour).UnixNano(),
 				Labels: map[string]string{"env": "prod"}, DefaultName: fmt.Sprintf("name%d", i), Created: epoch.UnixNano(),

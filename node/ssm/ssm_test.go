@@ -54,6 +54,13 @@ var extensions = map[string]bool{
 	"Command.CancelledBy":                 true,
 	"Command.Person":                      true,
 	"Command.RunAs":                       true,
+
+	// For an activation that ends with its creator's access.
+	"Activation.EndsWith":                   true,
+	"Activation.Problem":                    true,
+	"Activation.RequestedExpirationDate":    true,
+	"CreateActivationResult.EndsWith":       true,
+	"CreateActivationResult.ExpirationDate": true,
 }
 
 func TestShapesAreTheModels(t *testing.T) {
