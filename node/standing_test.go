@@ -71,7 +71,7 @@ func TestNothingStopsSilently(t *testing.T) {
 		"hosts leave the targets": {relabel("env=test"), relabel("env=prod"),
 			"Narrows /app recording " + runs + "; Warns /app recording " + runs, "NoHosts /app recording " + runs},
 		"owner is removed": {func(f F) { f.request("DeleteOperator", fleet.DeleteOperatorRequest{Name: "svc"}) },
-			func(f F) { f.account("svc", "team", 0); f.keepOwned() }, "Stops /app notification " + runs, orphaned},
+			func(f F) { f.account("svc", "team", 0); f.keepOwned() }, "Remains n[2-3]; Stops /app notification " + runs, orphaned},
 		"owners expire soon": {func(f F) { f.account("svc", "team", 10*oneDay); f.account("archiver", "archive", 10*oneDay) },
 			func(f F) { f.account("svc", "team", 0); f.account("archiver", "archive", 0) },
 			"Ends /app notification backup " + runs, "OwnerExpiring /app notification backup " + runs},
