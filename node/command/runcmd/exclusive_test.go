@@ -85,7 +85,7 @@ func TestAttended(t *testing.T) {
 	const shells = 2 * DefaultMaxParallel
 	served, leaves, alone := make(chan struct{}, shells+1), make(chan struct{}, shells+1), make(chan struct{}, 2)
 	var busy atomic.Bool
-	end := make(chan struct{})
+	end, released := make(chan struct{}), make(chan struct{}, 2)
 	plugins := StandardPlugins()
 	plugins["test:serve"] = servedFunc{func(ctx context.Context, task *Task) Outcome {
 		served <- struct{}{}
@@ -110,6 +110,7 @@ func TestAttended(t *testing.T) {
 			return Outcome{State: fleet.Failed, Reason: err.Error()}
 		}
 		release()
+		released <- struct{}{}
 		return Outcome{State: fleet.Success}
 	})
 	h := w.newHost(t, t.TempDir(), func(c *Config) { c.Plugins = plugins })
@@ -138,6 +139,7 @@ func TestAttended(t *testing.T) {
 	for range shells + 1 {
 		<-leaves
 	}
+	<-released // until then, a new session is refused
 	deliver("serve")
 	<-served
 	select {
