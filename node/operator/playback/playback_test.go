@@ -56,6 +56,24 @@ func TestSafeScreen(t *testing.T) {
 	}
 }
 
+// A user, or a binary file, starts a control string and never ends it. The user's terminal goes on
+// at the next escape sequence, so the replay must not hide the rest of the session.
+func TestUnfinishedControlString(t *testing.T) {
+	for in, want := range map[string]string{
+		"\x1b]0;title\x1b[1m$ id": "\x1b[1m$ id",
+		"\x1bX\r\n$ id":           "\n$ id",
+		"\x1bP\x1b\x1b[6n$ id":    "$ id",
+	} {
+		var out strings.Builder
+
+		testcheck.NoError(t, (&safeScreen{to: &out}).write(in))
+
+		if out.String() != want {
+			t.Errorf("%q becomes %q, want %q", in, out.String(), want)
+		}
+	}
+}
+
 // harmless matches the only escape sequences allowed in the output.
 var harmless = regexp.MustCompile("\x1b(\\[[0-9;:?]*[@A-Za-z`]|[78DEHMc]|[()*+][0AB])")
 

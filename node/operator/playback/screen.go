@@ -25,12 +25,11 @@ type safeScreen struct {
 type screenState int
 
 const (
-	inText      screenState = iota
-	inEscape                // after ESC
-	inSequence              // after ESC [
-	inCharset               // after ESC ( or the like
-	inString                // inside a control string, which is dropped
-	inStringEsc             // after ESC inside a control string
+	inText     screenState = iota
+	inEscape               // after ESC
+	inSequence             // after ESC [
+	inCharset              // after ESC ( or the like
+	inString               // inside a control string, which is dropped
 )
 
 // Control characters that start or end a sequence.
@@ -151,16 +150,13 @@ func (s *safeScreen) filterRune(out *strings.Builder, r rune) {
 
 	case inString:
 		switch r {
-		case escape:
-			s.state = inStringEsc
+		case escape: // terminals end the string at any sequence, not only at the proper ESC \
+			s.state = inEscape
 		case bell, stringTerminator:
 			s.state = inText
-		}
-
-	case inStringEsc:
-		s.state = inString
-		if r == '\\' { // ESC \ is the 7-bit form of stringTerminator
+		case '\n': // a string that never ends must not hide the rest of the session
 			s.state = inText
+			out.WriteRune(r)
 		}
 	}
 }
