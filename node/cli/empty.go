@@ -19,8 +19,10 @@ import (
 // emptyIsError lists the flags for which an empty value has no safe meaning. Here and below, a key
 // is "--FLAG" for all commands, or "COMMAND --FLAG" for one.
 var emptyIsError = map[string]bool{
-	"--script":          true, // the script's arguments would run as the command
-	"ssh-config --user": true, // ssh rejects the whole file if User has no value
+	"--script":                true, // the script's arguments would run as the command
+	"ssh-config --user":       true, // ssh rejects the whole file if User has no value
+	"session ls --search":     true, // every session would seem to match
+	"session replay --search": true,
 }
 
 // emptyClears lists the flags for which an empty value removes the stored one. Their help says so.

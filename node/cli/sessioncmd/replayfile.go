@@ -39,8 +39,11 @@ func replayFile(env *cmdenv.Env, c *cli.Context, keys []age.Identity, pause time
 	return play(env, c, plain, pause)
 }
 
-// play replays a decrypted recording, or with --cast copies it to stdout.
+// play replays a decrypted recording, prints its transcript, or with --cast copies it to stdout.
 func play(env *cmdenv.Env, c *cli.Context, plain io.Reader, pause time.Duration) error {
+	if wantsTranscript(c) {
+		return printTranscript(env, c, plain)
+	}
 	if opt.Cast.Get(c) {
 		_, err := io.Copy(env.Out, plain)
 		return err

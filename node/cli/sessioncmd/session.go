@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
@@ -33,10 +34,17 @@ Recorded and emergency sessions are listed for a year, others for 30 days. --sin
 and --until take a duration (2h, 7d) or a time (yesterday, 2026-07-07). The table
 shortens long values; JSON does not.
 
+--search downloads and decrypts the recordings of the sessions that match the other
+flags, so it requires --identity and the ReplaySession permission.
+
 Examples:
   fleet session ls
   fleet session ls --host web1 --operator kim --since 7d
-  fleet session ls --limit 200 -o json` + cmdenv.RequestExits,
+  fleet session ls --limit 200 -o json
+  fleet session ls --since 7d --search /etc/shadow --identity auditor.key
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+5 some recordings could not be searched, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Limit.Default(50).Define("list at most `N` sessions (default 50)"),
 					opt.Host.Define("only sessions on `NODE`, a name or an ID", "node"),
@@ -45,6 +53,8 @@ Examples:
 					opt.Since.Define("only sessions opened after `WHEN`, a duration or a time"),
 					cmdenv.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
 					opt.Emergency.Define("only sessions opened with the root key"),
+					opt.Search.Define("only sessions whose transcript contains `TEXT`, in any case"),
+					cmdenv.Opt.Identity.Define("`FILE` with the age private key that decrypts the recordings for --search", "i"),
 				}, cmdenv.ReadFlags()),
 			}, cmdenv.NoArgs, sessionLs),
 			env.Leaf(&cli.Command{
@@ -57,20 +67,30 @@ Examples:
 				Flags: cmdenv.ReadFlags(),
 			}, cmdenv.OneArg, sessionShow),
 			env.Leaf(&cli.Command{
-				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
+				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session, or print its transcript",
 				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
 and the private key of one of the host's auditors, to whom recordings are encrypted:
 see "fleet session recording put".
 
+--text prints what was on the screen as lines with times. A line that was edited or
+overwritten also appears as it was before, marked "erased".
+
 Examples:
   fleet session replay 6d5f --identity auditor.key
+  fleet session replay 6d5f --identity auditor.key --text
+  fleet session replay 6d5f --identity auditor.key --search sudo
   fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
-  fleet session replay 6d5f --identity auditor.key --cast > session.cast` + cmdenv.RequestExits,
+  fleet session replay 6d5f --identity auditor.key --cast > session.cast
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+5 the transcript may be incomplete, 64 usage error`,
 				Flags: cmdenv.Flags([]cli.Flag{
 					cmdenv.Opt.Identity.Define("`FILE` with the age private key that decrypts the recording", "i"),
 					opt.Speed.Default(1).Define("play at `N` times the original speed; 0 prints everything at once (default 1)"),
 					opt.Pause.Define("limit pauses to `DURATION`, such as 2s"),
 					opt.Cast.Define("write the decrypted recording in asciinema format"),
+					opt.Text.Define("print a transcript instead of playing the recording"),
+					opt.Search.Define("print only the transcript's lines that contain `TEXT`, in any case"),
 				}, cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, sessionReplay),
 			env.Leaf(&cli.Command{
@@ -106,6 +126,12 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 	q, filters, err := filter.Query(env.Now())
 	if err != nil {
 		return err
+	}
+	if opt.Search.IsSet(c) {
+		return sessionSearch(env, c, q, filters)
+	}
+	if cmdenv.Opt.Identity.IsSet(c) {
+		return cmdenv.Usagef("--identity requires --search")
 	}
 
 	api, err := env.Connect(c)
@@ -262,10 +288,10 @@ func sessionReplay(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if cmdenv.Opt.Identity.Get(c) == "" {
-		return cmdenv.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
+	if err := checkTranscriptFlags(c); err != nil {
+		return err
 	}
-	keys, err := env.Identities(c)
+	keys, err := auditorKeys(env, c)
 	if err != nil {
 		return err
 	}
@@ -292,7 +318,21 @@ func sessionReplay(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer encrypted.Close() //nolint:errcheck // only read
-	return play(env, c, sessioncast.Open(encrypted, keys...), pause)
+
+	if err := play(env, c, sessioncast.Open(encrypted, keys...), pause); err != nil {
+		return err
+	}
+	if wantsTranscript(c) {
+		return warnOfMissingPart(env, c, sessionReader(env, api), id)
+	}
+	return nil
+}
+
+func auditorKeys(env *cmdenv.Env, c *cli.Context) ([]age.Identity, error) {
+	if cmdenv.Opt.Identity.Get(c) == "" {
+		return nil, cmdenv.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
+	}
+	return env.Identities(c)
 }
 
 func sessionReader(env *cmdenv.Env, api *client.Client) sessions.Reader {

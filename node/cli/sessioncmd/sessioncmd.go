@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Cast, Emergency, Syslog, Tty flagdef.Bool
+	Cast, Emergency, Syslog, Text, Tty flagdef.Bool
 
 	Speed flagdef.Float
 
@@ -13,5 +13,5 @@ var opt = flagdef.Bind[struct {
 
 	Auditor flagdef.List
 
-	Host, HostID, NewKey, Operator, Pause, Reason, Since, User flagdef.String
+	Host, HostID, NewKey, Operator, Pause, Reason, Search, Since, User flagdef.String
 }]()
