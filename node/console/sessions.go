@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"golang.org/x/sync/semaphore"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -19,12 +20,15 @@ var sessionRoutes = []Route{
 	read("sessions.show", showSession),
 	action("sessions.kill", killSession),
 	action("sessions.replay", replaySession),
+	action("sessions.transcript", transcribeSession),
 }
 
 const (
 	maxSessionsListed = 10_000 // a page shows up to 1,000; a download asks for all
 	maxSessionEvents  = 2000
 	maxSessionReplay  = 8 << 20
+	maxTranscript     = 4 << 20
+	maxTranscriptTime = 20 * time.Second
 )
 
 // A sessionRow is a session with the texts of the CLI's table.
@@ -119,14 +123,46 @@ func killSession(ctx context.Context, c *caller, req sessionName) (sessionKilled
 }
 
 func replaySession(ctx context.Context, c *caller, req struct{ ID fleet.CommandID }) (*sessions.Replay, error) {
-	const hint = "the console must be started with an auditor's private key: --identity FILE, or --replay-key FILE for a shared console"
 	if len(c.cfg.Identities) == 0 {
-		return nil, operator.Usagef("the console has no key to decrypt recordings").WithHint(hint)
+		return nil, noAuditorKey()
 	}
 
 	replay, err := sessions.LoadReplay(ctx, c.api, req.ID, c.cfg.Identities, maxSessionReplay)
-	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, operator.Usagef("this recording is not encrypted to the console's key").WithHint(hint)
+	return replay, explainWrongKey(err)
+}
+
+// transcribing limits how many transcripts are made at once, because the people who share a console
+// also share its memory.
+var transcribing = semaphore.NewWeighted(2)
+
+type transcriptRequest struct {
+	ID     fleet.CommandID
+	Search string // empty for all lines
+}
+
+func transcribeSession(ctx context.Context, c *caller, req transcriptRequest) (*sessions.Transcript, error) {
+	if len(c.cfg.Identities) == 0 {
+		return nil, noAuditorKey()
 	}
-	return replay, err
+	if err := transcribing.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer transcribing.Release(1)
+
+	o := sessions.TranscriptOptions{Search: req.Search, Zone: now(ctx).Location(), MaxBytes: maxTranscript, MaxTime: maxTranscriptTime}
+	transcript, err := sessions.LoadTranscript(ctx, c.api, req.ID, c.cfg.Identities, o)
+	return transcript, explainWrongKey(err)
+}
+
+const auditorKeyHint = "the console must be started with an auditor's private key: --identity FILE, or --replay-key FILE for a shared console"
+
+func noAuditorKey() error {
+	return operator.Usagef("the console has no key to decrypt recordings").WithHint(auditorKeyHint)
+}
+
+func explainWrongKey(err error) error {
+	if errors.As(err, new(*age.NoIdentityMatchError)) {
+		return operator.Usagef("this recording is not encrypted to the console's key").WithHint(auditorKeyHint)
+	}
+	return err
 }

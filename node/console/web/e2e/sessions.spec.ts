@@ -1,6 +1,6 @@
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { connect, enter, line, screen } from "./terminal";
-import { expect, inspect, markup, shownCommand, test, unique } from "./test";
+import { button, expect, field, inspect, markup, shownCommand, test, unique } from "./test";
 
 test("filters list the same sessions as the command that they show", async ({ page, admin, logInAs }) => {
   const name = unique("visitor");
@@ -82,6 +82,44 @@ test("an open session can be killed and then replayed", async ({ page, admin }) 
   await inspect(page, "session");
   const replay = await page.getByText(/^fleet session replay/).innerText();
   expect(await admin.run(`${replay.replace("FILE", "fleet/auditor.key")} --speed 0`)).toContain("größe-42");
+});
+
+test("a transcript shows what was on the screen as text, and can be searched", async ({ page, admin }) => {
+  const long = `wrapped-${"0123456789".repeat(30)}-end`;
+  const { id } = await connect(page, "node16");
+  await enter(page, "echo $((6*7))-draft");
+  await expect(line(page, "42-draft")).toBeVisible();
+  await page.keyboard.press("ArrowUp");
+  for (const _ of "draft") await page.keyboard.press("Backspace");
+  await enter(page, "edited");
+  await expect(line(page, "42-edited")).toBeVisible();
+  await enter(
+    page,
+    `echo ${long}; printf '\\033[?1049hpaged-%s\\033[?1049lhidden-%s\\r%s\\342\\200\\256.\\n' 1 2 '${markup}'; exit`,
+  );
+  await expect.poll(() => admin.run(`fleet session show ${id} -o json`)).toContain('"ExitCode": 0');
+
+  await page.goto(`/sessions/${id}`);
+  await button(page, "Show transcript").click();
+  const lines = page.getByRole("region", { name: "Lines of the transcript" });
+  await expect(lines).toContainText(/\d\d:\d\d:\d\d\S* +screen +\$ echo \$\(\(6\*7\)\)-edited\n/);
+  for (const text of [`screen ${long}`, "screen paged-1", "erased hidden-2", `screen ${markup}\\u202e.`]) {
+    await expect(lines).toContainText(text);
+  }
+  await expect(lines.locator("img, b")).toHaveCount(0);
+  await inspect(page, "session-transcript");
+
+  await field(page, "Lines that contain").fill("HIDDEN-2");
+  await button(page, "Search").click();
+  await expect(page.getByText("1 matching line.")).toBeVisible();
+  await expect(lines).toHaveText(/^\S+ \S+ +erased +hidden-2\s*$/);
+  const command = await page.getByText(/^fleet session replay .* --search/).innerText();
+  expect(await admin.run(command.replace("FILE", "fleet/auditor.key"))).toMatch(/^\S+ \S+ +erased +hidden-2\s*$/);
+
+  // A download has every line, not only the matches.
+  const download = page.waitForEvent("download");
+  await button(page, "Download transcript").click();
+  expect(readFileSync(await (await download).path(), "utf8")).toContain("$ echo $((6*7))-edited\n");
 });
 
 test("the player pauses, seeks and skips pauses", async ({ page, admin }) => {

@@ -6,8 +6,10 @@ import { useAction } from "../../api/hooks";
 import { shared } from "../../api/login";
 import { Card, Command } from "../../ui/Page";
 import { Empty, Failure, Notes } from "../../ui/states";
+import { missingParts, partial } from "./caveats";
+import { downloadRawOutput } from "./download";
 import { Player } from "./Player";
-import { downloadTranscript } from "./transcript";
+import { Transcript } from "./Transcript";
 
 interface Loaded {
   replay: SessionsReplay;
@@ -17,27 +19,15 @@ interface Loaded {
 
 /** Lists the reasons why a replay may not show the whole session. */
 function caveats(session: SessionsView, loaded?: Loaded): string[] {
-  const notes: string[] = [];
-  if (session.Recorded === "partial") {
-    notes.push("The host reports that some or all of this recording may be missing.");
-  }
-  if (!loaded) return notes;
+  if (!loaded) return partial(session);
 
   const { replay, wasOpen } = loaded;
-  if (wasOpen) {
-    notes.push("The session was still open when this recording was loaded.");
-  }
-  if (session.Ending === "unknown") {
-    notes.push("The host has not reported how the session ended, so the end may be missing.");
-  }
+  const notes = [...partial(session), ...missingParts(session, wasOpen, replay.Damage)];
   if (replay.Cut) {
     notes.push("This recording is too large for the console, which shows only its beginning.  The CLI plays all of it.");
   }
-  if (replay.Damage) {
-    notes.push(`The recording is incomplete: ${replay.Damage}`);
-  }
   if (replay.OtherTerminals) {
-    notes.push("Only the session's first terminal is shown. The CLI can export all of them.");
+    notes.push("Only the session's first terminal is played. The transcript has all of them.");
   }
   return notes;
 }
@@ -78,32 +68,35 @@ export function Recording({ session, hasIdentity }: { session: SessionsView; has
 
   const replay = loaded?.replay;
   const mayHaveMore = !loaded || loaded.wasOpen || replay?.Damage;
-  const save = () => downloadTranscript(session, replay?.Frames ?? [], caveats(session, loaded));
+  const save = () => downloadRawOutput(session, replay?.Frames ?? [], caveats(session, loaded));
   const verb = loaded ? "Reload" : "Replay";
   return (
-    <Card
-      title="Recording"
-      actions={
-        <>
-          {replay && (
-            <button type="button" onClick={save}>
-              <Download />
-              Download transcript
-            </button>
-          )}
-          {mayHaveMore && (
-            <button type="button" class={loaded ? undefined : "primary"} aria-busy={action.busy} onClick={load}>
-              {loaded ? <RotateCw /> : <Play />}
-              {action.busy ? "Loading" : verb}
-            </button>
-          )}
-        </>
-      }
-    >
-      <Failure problem={action.problem} />
-      <Notes notes={caveats(session, loaded)} />
-      {replay?.Frames && <Player frames={replay.Frames} />}
-      <Command words={["session", "replay", session.CommandId, "--identity", "FILE"]} />
-    </Card>
+    <>
+      <Card
+        title="Recording"
+        actions={
+          <>
+            {replay && (
+              <button type="button" onClick={save}>
+                <Download />
+                Download raw output
+              </button>
+            )}
+            {mayHaveMore && (
+              <button type="button" class={loaded ? undefined : "primary"} aria-busy={action.busy} onClick={load}>
+                {loaded ? <RotateCw /> : <Play />}
+                {action.busy ? "Loading" : verb}
+              </button>
+            )}
+          </>
+        }
+      >
+        <Failure problem={action.problem} />
+        <Notes notes={caveats(session, loaded)} />
+        {replay?.Frames && <Player frames={replay.Frames} />}
+        <Command words={["session", "replay", session.CommandId, "--identity", "FILE"]} />
+      </Card>
+      <Transcript session={session} />
+    </>
   );
 }
