@@ -44,7 +44,7 @@ type Frame struct {
 // A Replay is what "fleet session replay" shows, for a player that can seek.
 type Replay struct {
 	Frames         []Frame // the first one is a size
-	Cut            bool    // truncated at the size limit
+	Cut            bool    // truncated at the limit of size or work
 	Damage         string  `json:",omitempty"` // why the rest cannot be read
 	OtherTerminals bool    // the session had terminals besides the one in Frames
 }
@@ -75,6 +75,8 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 
 	elapsed := 0.0
 	size := 0
+	work := int64(0)
+	terminal := r.Frames[0]
 	for {
 		displayed.Reset()
 		event, err := showNextEvent(recording, screen)
@@ -95,8 +97,12 @@ func readReplay(from io.Reader, limit int) (*Replay, error) {
 			continue
 		}
 
+		if frame.Columns > 0 {
+			terminal = frame
+		}
 		size += frameCost + len(frame.Text)
-		if size > limit {
+		work += replayWork(frame, terminal.Columns*terminal.Rows)
+		if size > limit || work > maxReplayWork {
 			r.Cut = true
 			return r, nil
 		}

@@ -34,6 +34,19 @@ func TestReadReplay(t *testing.T) {
 	}
 }
 
+// A few bytes can keep a browser's terminal busy for minutes. The replay is cut before them.
+func TestReplayLimitsDrawing(t *testing.T) {
+	for _, sequence := range []string{`\u001b[99999L`, `\u001b[99999b`, `\u001bc`, `\u001b[2J`} {
+		events := `[1,"r","1000x500"]` + "\n" + `[1,"o","` + strings.Repeat(sequence, 5000) + `"]`
+
+		got, err := readReplay(strings.NewReader(replayHeader+events), 1<<20)
+
+		if err != nil || !got.Cut {
+			t.Errorf("%s: got %d frames, cut %v, %v; want the replay to be cut", sequence, len(got.Frames), got.Cut, err)
+		}
+	}
+}
+
 func FuzzReadReplay(f *testing.F) {
 	for _, c := range replayCases {
 		f.Add(replayHeader + c.events)
