@@ -176,6 +176,14 @@ func (p *labelProofs) addInitialLabels(set labelSet, n *fleet.Node) {
 	}
 }
 
+// EnrollmentLabels returns the labels with which an enrolled or removed host joined the fleet.
+func EnrollmentLabels(v state.View, n *fleet.Node) map[string]string {
+	if replaced := v.Removal(n.Replaces); replaced != nil {
+		return replaced.Node.Labels
+	}
+	return newLabelProofs(v, nil).enrolledWith(n.Activation)
+}
+
 // enrolledWith returns the labels that an activation gives, or nil if its request is missing or
 // invalid. The first host has no activation: its labels are in the fleet's signed genesis record.
 func (p *labelProofs) enrolledWith(id fleet.ActivationID) map[string]string {

@@ -64,6 +64,7 @@ func (s *Server) newHandlers() *handlers {
 		Trail:      cfg.Trail,
 		Notes:      cfg.Notes,
 		CheckAudit: cfg.CheckAudit,
+		Cluster:    cluster,
 		Heartbeat:  cfg.Heartbeat,
 		Logger:     cfg.Logger,
 	}

@@ -34,6 +34,7 @@ func (s *Server) routes() []route {
 		readRoute(ops.DescribeAssociationRuns, h.associations.DescribeAssociationRuns),
 
 		streamRoute(ops.ListAudit, h.audit.ListAudit),
+		streamRoute(ops.ListPastAccess, h.audit.ListPastAccess),
 		streamRoute(ops.ExportAudit, h.audit.ExportAudit),
 		streamRoute(ops.VerifyAudit, h.audit.VerifyAudit),
 		streamRoute(ops.ListEvents, h.audit.ListEvents),

@@ -93,6 +93,7 @@ func readProbes() map[string][]object {
 		"TestNotification":        {{"Name": "hush-notification"}},
 		"ListEvents":              {{}, {"On": []string{"audit"}}, {"On": []string{"host"}, "InstanceIds": []string{host(hushDB)}}},
 		"ListAudit":               {{}},
+		"ListPastAccess":          {{}},
 		"ExportAudit":             {{}},
 		"VerifyAudit":             {{}},
 		"DescribePatchRuns":       {{}, {"Window": "hush-window"}},

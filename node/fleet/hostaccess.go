@@ -13,6 +13,23 @@ type DescribeHostAccessResult struct {
 	NextToken string       `json:"NextToken,omitempty"`
 }
 
+// ListPastAccessRequest asks who could run something on hosts at any time in a period. The response is
+// a stream of HostAccess rows, and then a ListPastAccessResult.
+type ListPastAccessRequest struct {
+	Period  AuditPeriod `json:"Period"`            // Since is required
+	Nodes   []string    `json:"Nodes,omitempty"`   // names or IDs, also of removed hosts; absent: all hosts
+	Account string      `json:"Account,omitempty"` // only access as this account
+}
+
+// ListPastAccessResult says what a review of a past period covers.
+type ListPastAccessResult struct {
+	Period AuditPeriod `json:"Period"` // the part of the requested period that was reviewed
+	Hosts  int         `json:"Hosts"`  // how many of the hosts were in the fleet then
+
+	Gaps  []Warning `json:"Gaps,omitempty"` // history that is missing, so that the rows may be wrong
+	Notes []string  `json:"Notes,omitempty"`
+}
+
 // HostAccess is one way in which someone can run something on one host.
 type HostAccess struct {
 	InstanceId NodeID `json:"InstanceId"`
@@ -32,6 +49,12 @@ type HostAccess struct {
 	Lease OperatorName `json:"Lease,omitempty"` // the lease through which Who acts
 	How   string       `json:"How"`             // Via, Role and Lease in words, with what Who must do first
 	Until Instant      `json:"Until,omitzero"`
+
+	// In a review of a past period, From and Until are when the access began and ended. Each is absent
+	// if that was outside the period.
+	From Instant `json:"From,omitzero"`
+
+	User string `json:"User,omitempty"` // the name of Who at their identity provider, if Who does not spell it
 }
 
 // AllowsAnything is the value of HostAccess.Allows for any command and session.

@@ -218,6 +218,18 @@ func (t *Txn) PutLease(l *Lease) {
 	t.put("leases", l)
 }
 
+// WithLeases returns a private copy of the state that has these leases, so that one which was deleted
+// long ago can be evaluated.
+func (s *Store) WithLeases(leases ...*Lease) View {
+	private := s.Snapshot()
+	txn := private.Write()
+	for _, l := range leases {
+		txn.PutLease(l)
+	}
+	txn.Commit()
+	return private.View
+}
+
 // DeleteLease removes a stored lease.
 func (t *Txn) DeleteLease(l *Lease) {
 	t.remove("leases", l)

@@ -62,7 +62,12 @@ func (v View) LoginProblem(l *Lease) string {
 	if err != nil || !v.hasProvider(l) {
 		return "identity provider " + name + " was removed"
 	}
+	return l.ConflictWith(p)
+}
 
+// ConflictWith returns why a configuration of its provider disallows a login, or "".
+func (l *Lease) ConflictWith(p *fleet.IdentityProvider) string {
+	name := l.Login.Provider
 	providerIsOIDC := p.OIDC != nil
 	if l.Login.Issuer != sso.Issuer(name, p) || providerIsOIDC != l.isOIDCLogin() {
 		return "identity provider " + name + " has another issuer"

@@ -32,7 +32,14 @@ func (v View) ExecutionStarter(id string) (name fleet.OperatorName) {
 
 // CommandPeople returns the names under which a person's history lists a command.
 func (v View) CommandPeople(c *fleet.Command) []fleet.OperatorName {
-	return []fleet.OperatorName{c.Operator, v.CommandPerson(c), v.ExecutionStarter(c.Execution)}
+	person := v.CommandPerson(c)
+	names := []fleet.OperatorName{c.Operator, person, v.ExecutionStarter(c.Execution)}
+
+	// The stored name lacks any character that an operator's name cannot have, but people search for the real one.
+	if l := first[Lease](v, "leases", "login", string(person)); l != nil {
+		names = append(names, fleet.OperatorName(l.Login.User+"@"+l.Login.Provider))
+	}
+	return names
 }
 
 // ExecutionPerson returns the person who started an execution or its outermost parent, or "".

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/api/apicall"
+	"fleet/node/api/clusterview"
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -19,6 +20,7 @@ type Handlers struct {
 	Trail      *audit.Store  // may be nil
 	Notes      apicall.Notes // may be nil
 	CheckAudit func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
+	Cluster    *clusterview.Source
 	Heartbeat  time.Duration
 	Logger     *slog.Logger
 }

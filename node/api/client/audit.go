@@ -11,7 +11,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// AuditEnd is the last line of the response to ListAudit, ExportAudit and VerifyAudit. Before
+// AuditEnd is the last line of the response to an operation that reads the audit trail. Before
 // it come the lines of the result, and empty lines as heartbeats.
 type AuditEnd struct {
 	End   any        `json:"End"` // the operation's summary
@@ -29,6 +29,20 @@ func (c *Client) ListAudit(ctx context.Context, req fleet.ListAuditRequest,
 // ExportAudit calls each with the signed checkpoint, and then with the lines of a period.
 func (c *Client) ExportAudit(ctx context.Context, req fleet.ExportAuditRequest, each func(line []byte) error) error {
 	return c.readAuditStream(ctx, ops.ExportAudit.Name, req, nil, each)
+}
+
+// ListPastAccess calls each with every way in which someone could reach a host during a period.
+func (c *Client) ListPastAccess(ctx context.Context, req fleet.ListPastAccessRequest,
+	each func(fleet.HostAccess)) (*fleet.ListPastAccessResult, error) {
+	result := new(fleet.ListPastAccessResult)
+	return result, c.readAuditStream(ctx, ops.ListPastAccess.Name, req, result, func(line []byte) error {
+		var row fleet.HostAccess
+		if err := json.Unmarshal(line, &row); err != nil {
+			return fmt.Errorf("response to %s: %w", ops.ListPastAccess.Name, err)
+		}
+		each(row)
+		return nil
+	})
 }
 
 // VerifyAudit has every voter check its copy of the audit trail.

@@ -5,6 +5,8 @@
 // route by which it can run something (a way). Access.To then selects the ways that reach one host.
 // For example, a role for the hosts labeled tier=web is a direct way to those hosts. If its holder
 // may also change labels, it is an indirect way to other hosts.
+//
+// History applies the same steps to each part of a past period.
 package review
 
 import (
@@ -15,6 +17,7 @@ import (
 
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
+	"fleet/node/lib/personname"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
@@ -23,14 +26,22 @@ import (
 type Access struct {
 	view state.View
 	in   engine.Input
+	at   int64 // the time of the roles' approvers, or state.Present
 	ways []way
+}
+
+// host is a host with what roles need to know about it.
+type host struct {
+	*fleet.Node
+	voter    bool
+	eligible bool // it is a standby for the voters
 }
 
 // A way is one route to hosts, such as a role or a runbook. It yields a row for each host that it reaches.
 type way struct {
 	row     fleet.HostAccess
 	holder  *holder
-	reaches func(*fleet.Node) bool
+	reaches func(host) bool
 
 	indirect bool // the holder must first change something, or start stored work such as a runbook
 }
@@ -44,34 +55,43 @@ type holder struct {
 
 // NewAccess collects the ways at the time in.Stamp. in.Eligible lists the standby hosts for voters.
 func NewAccess(v state.View, in engine.Input) *Access {
-	a := &Access{view: v, in: in}
+	a := &Access{view: v, in: in, at: state.Present}
 	holders := a.holders()
 	for _, h := range holders {
 		a.addGrants(h)
 	}
 	a.addStoredWork(holders)
 	slices.SortStableFunc(a.ways, func(x, y way) int { return cmp.Compare(x.row.Who, y.row.Who) })
+	a.ways = append(a.ways, rootKeyWay())
+	return a
+}
 
-	rootKey := fleet.HostAccess{
+func rootKeyWay() way {
+	row := fleet.HostAccess{
 		Who:    fleet.RootOperator,
 		Kind:   fleet.WhoRootKey,
 		Allows: fleet.AllowsAnything,
 		Via:    fleet.ViaKey,
 		How:    "emergency access",
 	}
-	everyHost := func(*fleet.Node) bool { return true }
-	a.ways = append(a.ways, way{row: rootKey, reaches: everyHost})
-	return a
+	everyHost := func(host) bool { return true }
+	return way{row: row, reaches: everyHost}
 }
 
-// To lists who can reach a host as an account, or as any account if that is empty. If someone can
-// already run anything there without an approval, their indirect ways add nothing and are left out.
+// To lists who can reach a host as an account, or as any account if that is empty.
 func (a *Access) To(n *fleet.Node, account string) []fleet.HostAccess {
+	target := host{Node: n, voter: a.view.Trust().HasVoter(n.ID), eligible: slices.Contains(a.in.Eligible, n.ID)}
+	return rowsForHost(n, waysTo(a.ways, target, account))
+}
+
+// waysTo selects the ways that reach a host as an account. If someone can already run anything there
+// without an approval, their indirect ways add nothing and are left out.
+func waysTo(ways []way, target host, account string) []*way {
 	var found []*way
 	unlimited := map[*holder]bool{}
-	for i := range a.ways {
-		w := &a.ways[i]
-		if !w.allowsAccount(account) || !w.reaches(n) {
+	for i := range ways {
+		w := &ways[i]
+		if !w.allowsAccount(account) || !w.reaches(target) {
 			continue
 		}
 		found = append(found, w)
@@ -81,7 +101,7 @@ func (a *Access) To(n *fleet.Node, account string) []fleet.HostAccess {
 	}
 
 	redundant := func(w *way) bool { return w.indirect && unlimited[w.holder] }
-	return rowsForHost(n, slices.DeleteFunc(found, redundant))
+	return slices.DeleteFunc(found, redundant)
 }
 
 // allowsAccount reports whether the way can run something as an account, or as any if that is empty.
@@ -96,13 +116,19 @@ func (w *way) isUnlimited() bool {
 	return !w.indirect && w.row.Allows == fleet.AllowsAnything && w.row.Via != fleet.ViaApproval
 }
 
+// rowKey is the same for rows that would read the same, apart from their times.
+type rowKey struct{ who, how, allows, accounts, groups string }
+
+func (w *way) key() rowKey {
+	return rowKey{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ","), strings.Join(w.row.Groups, ",")}
+}
+
 // rowsForHost returns the rows of the ways to a host. Ways that would read the same, such as two
 // logins of one person, share a row with the later expiry.
 func rowsForHost(n *fleet.Node, ways []*way) (rows []fleet.HostAccess) {
-	type rowKey struct{ who, how, allows, accounts, groups string }
 	rowIndex := map[rowKey]int{}
 	for _, w := range ways {
-		key := rowKey{w.row.Who, w.row.How, w.row.Allows, strings.Join(w.row.Accounts, ","), strings.Join(w.row.Groups, ",")}
+		key := w.key()
 		if i, repeated := rowIndex[key]; repeated {
 			rows[i].Until = max(rows[i].Until, w.row.Until)
 			continue
@@ -129,26 +155,34 @@ func (a *Access) holders() (all []*holder) {
 
 	for _, o := range a.view.Operators() {
 		if !o.Service() {
-			row := fleet.HostAccess{Who: string(o.Name), Kind: fleet.WhoOperator, Via: fleet.ViaKey}
-			add(a.view.WithRules(o, state.Present), row)
+			add(a.view.WithRules(o, state.Present), operatorRow(o))
 		}
 	}
 	for _, l := range a.view.Leases() {
 		// Principal fails for a lease that cannot be used now, which gives no access.
 		if o, err := a.view.Principal(l.Name, l.Key.ID()); err == nil {
-			add(o, a.leaseRow(l))
+			add(o, leaseRow(a.view, l))
 		}
 	}
 	for _, g := range Groups(a.view) {
-		add(g.Member, fleet.HostAccess{Who: g.Name, Kind: fleet.WhoGroup, Via: fleet.ViaGroup, How: "after logging in"})
+		add(g.Member, g.row())
 	}
 	return all
 }
 
-func (a *Access) leaseRow(l *state.Lease) fleet.HostAccess {
+func operatorRow(o *fleet.Operator) fleet.HostAccess {
+	return fleet.HostAccess{Who: string(o.Name), Kind: fleet.WhoOperator, Via: fleet.ViaKey}
+}
+
+func leaseRow(v state.View, l *state.Lease) fleet.HostAccess {
 	if l.Login != nil {
-		how := "logged in with the groups " + strings.Join(l.Login.Groups, ", ")
-		return fleet.HostAccess{Who: string(l.Name), Kind: fleet.WhoPerson, Via: fleet.ViaLogin, How: how}
+		return fleet.HostAccess{
+			Who:  string(l.Name),
+			User: personname.Real(l.Name, l.Login.User),
+			Kind: fleet.WhoPerson,
+			Via:  fleet.ViaLogin,
+			How:  "logged in with the groups " + strings.Join(l.Login.Groups, ", "),
+		}
 	}
 
 	row := fleet.HostAccess{Who: string(l.Parent), Kind: fleet.WhoOperator, Via: fleet.ViaLease, Lease: l.Name, How: "lease " + string(l.Name)}
@@ -160,8 +194,9 @@ func (a *Access) leaseRow(l *state.Lease) fleet.HostAccess {
 		row.Via = fleet.ViaApproval
 		row.How = "approved " + row.How
 	}
-	if a.view.IsPerson(l.Parent) {
+	if parent := v.Lease(l.ParentKey); parent != nil && parent.Login != nil {
 		row.Kind = fleet.WhoPerson
+		row.User = personname.Real(parent.Name, parent.Login.User)
 	}
 	return row
 }
@@ -173,29 +208,44 @@ type Group struct {
 	Member   *fleet.Operator // the login of someone who is only in this group
 }
 
+func (g Group) row() fleet.HostAccess {
+	return fleet.HostAccess{Who: g.Name, Kind: fleet.WhoGroup, Via: fleet.ViaGroup, How: "after logging in"}
+}
+
 // Groups returns the mapped groups of all providers.
 func Groups(v state.View) (all []Group) {
 	providers := v.Providers()
 	for _, name := range slices.Sorted(maps.Keys(providers)) {
 		for _, g := range providers[name].Groups {
-			member := &fleet.Operator{
-				Name:   fleet.OperatorName(g.Group + "@" + name),
-				Roles:  g.Roles,
-				Parent: fleet.OperatorName(fleet.ProviderPrefix + name),
-				Login:  &fleet.Login{},
-			}
-			if slices.Contains(g.Roles, policy.Admin) {
-				member.May = []string{policy.All}
-			}
-			all = append(all, Group{string(member.Name), name, v.WithRules(member, state.Present)})
+			all = append(all, groupAt(v, name, g, state.Present))
 		}
 	}
 	return all
 }
 
-// host describes a host for a command. Roles treat an eligible host as a voter.
-func (a *Access) host(n *fleet.Node) policy.Host {
-	return policy.Host{Labels: n.Labels, Voter: a.view.Trust().HasVoter(n.ID) || slices.Contains(a.in.Eligible, n.ID)}
+// groupAt returns a provider's group, with the rules that its roles had at a time.
+func groupAt(v state.View, provider string, g fleet.GroupRoles, stamp int64) Group {
+	member := &fleet.Operator{
+		Name:   fleet.OperatorName(g.Group + "@" + provider),
+		May:    permissionsOf(nil, g.Roles),
+		Roles:  g.Roles,
+		Parent: fleet.OperatorName(fleet.ProviderPrefix + provider),
+		Login:  &fleet.Login{},
+	}
+	return Group{string(member.Name), provider, v.WithRules(member, stamp)}
+}
+
+// permissionsOf returns the value of fleet.Operator.May, which also stands for the role admin.
+func permissionsOf(may, roles []string) []string {
+	if slices.Contains(roles, policy.Admin) {
+		return []string{policy.All}
+	}
+	return may
+}
+
+// forCommand describes a host for a command. Roles treat an eligible host as a voter.
+func (h host) forCommand() policy.Host {
+	return policy.Host{Labels: h.Labels, Voter: h.voter || h.eligible}
 }
 
 // addGrants adds the ways that a holder's own permissions provide.
@@ -212,7 +262,7 @@ func (a *Access) addGrants(h *holder) {
 			row.How = join(row.How, a.describeApproval(h, g.Role))
 		}
 
-		isCovered := func(n *fleet.Node) bool { return g.Covers(a.host(n)) }
+		isCovered := func(target host) bool { return g.Covers(target.forCommand()) }
 		a.ways = append(a.ways, way{row: row, holder: h, reaches: isCovered})
 
 		// A grant that is limited to some labels reaches further if its holder may set those labels.
@@ -246,9 +296,9 @@ func (h *holder) grantRow(g *policy.Grant) fleet.HostAccess {
 
 // describeApproval names those who must approve before a holder can use a role.
 func (a *Access) describeApproval(h *holder, role string) string {
-	approvers := a.view.ApproversAt(role, state.Present)
+	approvers := a.view.ApproversAt(role, a.at)
 	text := "after approval by " + strings.Join(approvers.From, ", ")
-	if engine.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
+	if a.at == state.Present && engine.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
 		text += ", too few of whom can answer now"
 	}
 	return text
@@ -259,18 +309,20 @@ func (a *Access) describeApproval(h *holder, role string) string {
 func (a *Access) addRelabeling(h *holder, g *policy.Grant, row fleet.HostAccess) {
 	row.Via = fleet.ViaLabels
 	row.How = join(row.How, "after changing the host's labels")
-	reaches := func(n *fleet.Node) bool { return a.reachesByRelabeling(h, g, n) }
+	reaches := func(target host) bool { return reachesByRelabeling(h, g, target) }
 	a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
 }
 
 // reachesByRelabeling reports whether a holder can give a host the labels that it lacks for a grant.
-func (a *Access) reachesByRelabeling(h *holder, g *policy.Grant, n *fleet.Node) bool {
-	host := a.host(n)
-	relabeled := policy.Host{Labels: g.Labels, Voter: host.Voter}
-	if g.Covers(host) || !g.Covers(relabeled) {
+func reachesByRelabeling(h *holder, g *policy.Grant, target host) bool {
+	current := target.forCommand()
+	relabeled := policy.Host{Labels: g.Labels, Voter: current.Voter}
+	if g.Covers(current) || !g.Covers(relabeled) {
 		return false
 	}
-	return h.may.Allows(policy.Request{Operation: policy.AddTags, Host: a.view.Host(n.ID)})
+
+	forLabeling := &policy.Host{Name: target.Name, Labels: target.Labels, Voter: target.voter}
+	return h.may.Allows(policy.Request{Operation: policy.AddTags, Host: forLabeling})
 }
 
 // canRequestApproval reports whether a holder can use a grant after an approval. A lease other than

@@ -202,3 +202,39 @@ func TestAccessAgreesWithApply(t *testing.T) {
 		}
 	}
 }
+
+// Kim's personal account is in the group sudo, Lee's is after an approval, and Max's has no groups. The
+// first two can be root, in a review of the present and in one of the past.
+func TestPersonalAccountWithSudoCountsAsRoot(t *testing.T) {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
+	personal := fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}}
+	sudo := personal
+	sudo.Groups = []string{"sudo"}
+	w.putRole("personal", personal)
+	w.putRole("sudo", sudo)
+	onRequest := fleet.AccessRole{Rules: []fleet.AccessRule{sudo}, Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1}}
+	w.define(fleet.RoleType, "sudo-on-request", policy.Encode(&onRequest))
+	w.addOperator("kim", "sudo")
+	w.addOperator("lee", "personal", "sudo-on-request")
+	w.addOperator("max", "personal")
+	moment := w.wait(time.Hour)
+
+	present := NewAccess(w.view(), engine.Input{Stamp: w.stamp()}).To(w.view().Node(nodeID("web")), "root")
+	past, _, err := w.reviewPast(pastQuery{since: moment, until: w.now, hosts: []string{"web"}, account: "root"})
+	testcheck.NoError(t, err)
+
+	const want = "(root-key) ada kim lee"
+	if namesIn(present) != want || namesIn(past) != want {
+		t.Errorf("%q can be root, and %q could be; want %q", namesIn(present), namesIn(past), want)
+	}
+}
+
+func namesIn(rows []fleet.HostAccess) string {
+	var names []string
+	for _, row := range rows {
+		names = append(names, row.Who)
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), " ")
+}

@@ -107,7 +107,7 @@ func (w storedWork) newWay(h *holder, command engine.Exposure, allows, ability s
 		row.Accounts = []string{command.Account}
 	}
 
-	reaches := func(n *fleet.Node) bool { return command.Reach(n) == engine.Covered }
+	reaches := func(target host) bool { return command.Reach(target.Node) == engine.Covered }
 	return way{row: row, holder: h, indirect: true, reaches: reaches}
 }
 

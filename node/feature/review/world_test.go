@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -30,15 +31,21 @@ type world struct {
 	now    time.Time
 	nonce  int
 	groups map[string][]string // the roles of corp's groups
+	trail  [][]byte
 }
 
-var keys = map[string]identity.PrivateKey{} // only one test uses it
+// Append and Sync implement raftfsm.Trail.
+func (w *world) Append(_ uint64, line []byte) { w.trail = append(w.trail, line) }
+func (w *world) Sync()                        {}
+
+var keys sync.Map // by name
 
 func key(name string) identity.PrivateKey {
-	if _, ok := keys[name]; !ok {
-		keys[name] = identity.KeyFromSeed(fleet.Sum([]byte(name)))
+	known, ok := keys.Load(name)
+	if !ok {
+		known, _ = keys.LoadOrStore(name, identity.KeyFromSeed(fleet.Sum([]byte(name))))
 	}
-	return keys[name]
+	return known.(identity.PrivateKey)
 }
 
 func nodeID(host string) fleet.NodeID { return fleet.NodeIDOf(key(host).Public()) }
@@ -51,6 +58,7 @@ func publicKey(who string) string {
 func newWorld(t *testing.T) *world {
 	root := key("root")
 	w := &world{t: t, fsm: raftfsm.New(fleet.IDOf(root.Public())), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+	w.fsm.SetTrail(w)
 	trust, err := identity.SignTrust(root, identity.Trust{
 		Fleet: fleet.IDOf(root.Public()), Version: 1, K: 1, FirstOperator: &identity.TrustOperator{Name: "ada", Key: key("ada").Public()},
 		Voters:  []identity.TrustVoter{{Node: nodeID("voter"), Key: key("quorum").Public()}},
@@ -69,7 +77,7 @@ func newWorld(t *testing.T) *world {
 		if txn := w.fsm.Store().Write(); name == "voter" {
 			txn.Abort()
 		} else {
-			txn.PutNode(&fleet.Node{ID: nodeID(name), Name: name, Key: key(name).Public()})
+			txn.PutNode(&fleet.Node{ID: nodeID(name), Name: name, Key: key(name).Public(), Activation: "none", Enrolled: w.stamp()})
 			txn.Commit()
 		}
 		if len(hostLabels[name]) > 0 {
@@ -134,6 +142,16 @@ func (w *world) define(typ, name string, content []byte) {
 func (w *world) putOperator(req entry.PutOperatorV1) {
 	w.t.Helper()
 	w.must(&entry.PutOperator{Authority: w.signed("ada", "PutOperator", req)})
+}
+
+func (w *world) addOperator(name string, roles ...string) {
+	w.t.Helper()
+	w.putOperator(entry.PutOperatorV1{Name: name, PublicKey: publicKey(name), Roles: roles})
+}
+
+func (w *world) putRole(name string, rules ...fleet.AccessRule) {
+	w.t.Helper()
+	w.define(fleet.RoleType, name, policy.Encode(&fleet.AccessRole{Rules: rules}))
 }
 
 func (w *world) putProvider() {

@@ -19,7 +19,7 @@ type Way struct {
 // and the lease, because the text in "how" includes them.
 type wayKey struct {
 	who, kind, accounts, allows, how string
-	until                            fleet.Instant
+	from, until                      fleet.Instant
 }
 
 // Ways lists all access to some hosts, sorted by who has it. An empty account matches all.
@@ -27,28 +27,43 @@ func Ways(ctx context.Context, api *client.Client, ids []string, account string)
 	// A large fleet has millions of rows, so only those of one batch are in memory at a time.
 	const hostsPerBatch = 500
 
-	var ways []Way
-	indexes := map[wayKey]int{}
+	var ways wayList
 	for batch := range slices.Chunk(ids, hostsPerBatch) {
 		rows, err := Who(ctx, api, batch, account)
 		if err != nil {
 			return nil, err
 		}
-
 		for _, row := range rows {
-			key := wayKey{row.Who, row.Kind, AccountsText(&row), row.Allows, row.How, row.Until}
-			i, seen := indexes[key]
-			if !seen {
-				i = len(ways)
-				indexes[key] = i
-				ways = append(ways, Way{Access: withoutHost(row)})
-			}
-			ways[i].Hosts = append(ways[i].Hosts, row.Host)
+			ways.add(row)
 		}
 	}
+	return ways.sorted(), nil
+}
 
-	slices.SortStableFunc(ways, func(a, b Way) int { return cmp.Compare(a.Access.Who, b.Access.Who) })
-	return ways, nil
+// A wayList collects access records into ways.
+type wayList struct {
+	ways    []Way
+	indexes map[wayKey]int
+}
+
+func (l *wayList) add(row fleet.HostAccess) {
+	if l.indexes == nil {
+		l.indexes = map[wayKey]int{}
+	}
+
+	key := wayKey{row.Who, row.Kind, AccountsText(&row), row.Allows, row.How, row.From, row.Until}
+	i, seen := l.indexes[key]
+	if !seen {
+		i = len(l.ways)
+		l.indexes[key] = i
+		l.ways = append(l.ways, Way{Access: withoutHost(row)})
+	}
+	l.ways[i].Hosts = append(l.ways[i].Hosts, row.Host)
+}
+
+func (l *wayList) sorted() []Way {
+	slices.SortStableFunc(l.ways, func(a, b Way) int { return cmp.Compare(a.Access.Who, b.Access.Who) })
+	return l.ways
 }
 
 func withoutHost(row fleet.HostAccess) fleet.HostAccess {

@@ -15,14 +15,8 @@ import (
 
 // Who lists all access to some hosts, or to all if ids is empty, by host name. An empty account matches all.
 func Who(ctx context.Context, api *client.Client, ids []string, account string) ([]fleet.HostAccess, error) {
-	const perRequest = 1000
-	batches := slices.Collect(slices.Chunk(ids, perRequest))
-	if len(ids) == 0 {
-		batches = [][]string{nil}
-	}
-
 	all := []fleet.HostAccess{}
-	for _, batch := range batches {
+	for _, batch := range hostBatches(ids) {
 		req := fleet.DescribeHostAccessRequest{Nodes: batch, Account: account}
 		rows, err := operator.List(ctx, api, ops.DescribeHostAccess, &req, &req.NextToken,
 			func(p *fleet.DescribeHostAccessResult) ([]fleet.HostAccess, string) { return p.Access, p.NextToken })
@@ -40,6 +34,15 @@ func Who(ctx context.Context, api *client.Client, ids []string, account string) 
 	return all, nil
 }
 
+// hostBatches splits hosts into the lists of single requests. No hosts stands for all, and needs one request.
+func hostBatches(ids []string) [][]string {
+	const perRequest = 1000
+	if len(ids) == 0 {
+		return [][]string{nil}
+	}
+	return slices.Collect(slices.Chunk(ids, perRequest))
+}
+
 // AccountsText names the accounts of a row.
 func AccountsText(a *fleet.HostAccess) string {
 	text := cmp.Or(strings.Join(a.Accounts, " "), "any")
@@ -54,13 +57,16 @@ func WhoRecords(all []fleet.HostAccess) [][]string {
 	records := [][]string{{"host", "id", "who", "kind", "accounts", "allows", "via", "role", "lease", "how", "until"}}
 	for i := range all {
 		a := &all[i]
-		until := ""
-		if a.Until != 0 {
-			until = time.Unix(0, a.Until.Nanos()).UTC().Format(time.RFC3339)
-		}
 		records = append(records, []string{
-			a.Host, string(a.InstanceId), a.Who, a.Kind, AccountsText(a), a.Allows, a.Via, a.Role, string(a.Lease), a.How, until,
+			a.Host, string(a.InstanceId), a.Who, a.Kind, AccountsText(a), a.Allows, a.Via, a.Role, string(a.Lease), a.How, utcText(a.Until),
 		})
 	}
 	return records
+}
+
+func utcText(t fleet.Instant) string {
+	if t == 0 {
+		return ""
+	}
+	return time.Unix(0, t.Nanos()).UTC().Format(time.RFC3339)
 }

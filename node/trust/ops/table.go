@@ -87,6 +87,7 @@ var (
 	DescribeNotifications = Op[fleet.DescribeNotificationsRequest, fleet.DescribeNotificationsResult]{add("DescribeNotifications", Read, "DescribeDefinitions", reads)}
 	ListEvents            = Stream[fleet.ListEventsRequest]{add("ListEvents", Read, "ListEvents", streams)}
 	ListAudit             = Stream[fleet.ListAuditRequest]{add("ListAudit", Read, "ListAudit", streams)}
+	ListPastAccess        = Stream[fleet.ListPastAccessRequest]{add("ListPastAccess", Read, "ListAudit", streams)}
 	ExportAudit           = Stream[fleet.ExportAuditRequest]{add("ExportAudit", Read, "ListAudit", streams)}
 	VerifyAudit           = Stream[fleet.VerifyAuditRequest]{add("VerifyAudit", Read, "ListAudit", streams)}
 
