@@ -76,6 +76,10 @@ func (c *Call) Activity(outcome string) fleet.Activity {
 		a.Action = c.Action
 	}
 
+	if c.Op.Name == ops.SignalExecution.Name {
+		describeSignal(&a, c.Body)
+	}
+
 	// The voter cannot verify what a client reports about itself, so these details are "claimed".
 	if command := c.Request.Header.Get(client.CommandHeader); commandPattern.MatchString(command) {
 		a.Detail["ClaimedCommand"] = command
@@ -94,6 +98,17 @@ func (c *Call) Activity(outcome string) fleet.Activity {
 		}
 	}
 	return a
+}
+
+// describeSignal adds what a signal was meant to do, because one operation starts, stops and answers runs.
+func describeSignal(a *fleet.Activity, body []byte) {
+	signal, err := entry.ParseSignal(body)
+	if err != nil {
+		return // it is rejected as invalid, whatever it meant
+	}
+	a.SetDetail("Signal", signal.Action)
+	a.SetDetail("Type", signal.Type)
+	a.SetDetail("Role", signal.Role)
 }
 
 // NoteSuccess runs before the first byte of a response, so that no data is sent without an

@@ -6,7 +6,6 @@
 package scope
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -69,9 +68,12 @@ func (s *Scope) Require(read string, operations ...string) error {
 // Outside returns the denial for an object outside the caller's read permission. It does not
 // reveal whether the object exists.
 func (s *Scope) Outside(what, read string) *fleet.Error {
-	extent := cmp.Or(s.May.Extent(read), "none")
+	allowed := "do not allow reading it"
+	if extent := s.May.Extent(read); extent != "" {
+		allowed = "allow reading " + extent
+	}
 	return fleet.CodeErrorf(fleet.Denied, "AccessDeniedException",
-		"%s is not within the roles of operator %q, which allow reading %s", what, s.By.Name, extent).
+		"%s is not within the roles of operator %q, which %s", what, s.By.Name, allowed).
 		WithHint("show your permissions with: fleet whoami")
 }
 

@@ -109,10 +109,12 @@ func GrantText(may []string) string {
 
 // HeldText describes the roles, or else the permissions, of an operator or lease.
 func HeldText(may, roles []string) string {
-	switch len(roles) {
-	case 0:
+	switch {
+	case len(roles) == 0 && slices.Contains(may, authz.All):
+		return "has all permissions"
+	case len(roles) == 0:
 		return "may " + GrantText(may)
-	case 1:
+	case len(roles) == 1:
 		return "has role " + roles[0]
 	}
 	return "has roles " + strings.Join(roles, " ")

@@ -60,7 +60,11 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 	defer end()
 
 	printer := newLinePrinter(env, c, api, req.Targets)
-	found, listErr := audit.List(c.Context, api, req, printer.add)
+	var people audit.People
+	found, listErr := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) error {
+		people.Add(r)
+		return printer.add(r, line)
+	})
 	flushErr := printer.flush() // lines that arrived before a failure are printed too
 	if err := cmp.Or(listErr, flushErr); err != nil {
 		return err
@@ -70,6 +74,11 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	realNames, err := people.RealNames(c.Context, api)
+	if err != nil {
+		return err
+	}
+	env.Notes(realNames.Notes())
 
 	exitStatus := auditLsNotes(env, &req, found, printer.count())
 	for _, note := range stillOpen {

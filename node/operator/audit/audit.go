@@ -18,8 +18,18 @@ import (
 	"fleet/node/protocol/auditformat"
 )
 
-// List calls each with the matching lines, oldest first. line is valid only during the call.
+// List calls each with the matching lines, oldest first. line is valid only during the call. A filter by
+// operator also finds people by their names at their identity provider.
 func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest,
+	each func(r *fleet.AuditRecord, line []byte) error) (_ *fleet.ListAuditResult, err error) {
+	req.Operators, err = withStoredNames(ctx, api, req.Operators)
+	if err != nil {
+		return nil, err
+	}
+	return listLines(ctx, api, req, each)
+}
+
+func listLines(ctx context.Context, api *client.Client, req fleet.ListAuditRequest,
 	each func(r *fleet.AuditRecord, line []byte) error) (*fleet.ListAuditResult, error) {
 	return api.ListAudit(ctx, req, func(line []byte) error {
 		var r fleet.AuditRecord

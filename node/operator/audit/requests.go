@@ -130,6 +130,38 @@ func signalSentence(r *fleet.AuditRecord, earlier Requests) string {
 	return actor(r) + " answered " + asked
 }
 
+// signalAttempt describes a signal that did not succeed. Voters before 0.6.0 record only its target.
+func signalAttempt(r *fleet.AuditRecord) string {
+	target := word(shortTarget(r))
+	named := func(noun string) string {
+		if target == "" {
+			return "a " + noun
+		}
+		return noun + " " + target
+	}
+
+	switch r.Detail["Signal"] {
+	case fleet.SignalApprove:
+		return "approve " + named("request")
+	case fleet.SignalDeny:
+		return "deny " + named("request")
+	case fleet.SignalStop, fleet.SignalForceStop:
+		return "stop " + named("run")
+	case fleet.SignalResume:
+		return "resume " + named("run")
+	case fleet.SignalStart:
+		if role := r.Detail["Role"]; role != "" {
+			return "request role " + word(role)
+		}
+		return "start " + named(cmp.Or(plainWords(r.Detail["Type"]), "run"))
+	}
+
+	if target == "" {
+		return "request access or start a run"
+	}
+	return "act on the run or request " + target
+}
+
 // RequestID returns the ID of the request for approval that a line concerns, or "".
 func RequestID(r *fleet.AuditRecord) string {
 	if id := r.Detail[fleet.DetailApprovalID]; id != "" {

@@ -54,6 +54,8 @@ func singleSentence(r *fleet.AuditRecord, earlier Requests) string {
 		return revocationSentence(r)
 	case fleet.ActionLogin:
 		return actor(r) + " logged in" + optional(" with role ", list(r.Detail["Roles"]))
+	case ops.RenameNode.Name:
+		return actor(r) + " renamed " + cmp.Or(word(r.Detail["Previous"]), "a host") + " to " + hostsOf(r)
 	case fleet.ActionJoin:
 		return hostsOf(r) + " joined the fleet"
 	case fleet.ActionLeave:
@@ -62,6 +64,12 @@ func singleSentence(r *fleet.AuditRecord, earlier Requests) string {
 		return hostsOf(r) + " moved to " + word(r.Address)
 	}
 
+	if role, ok := describeRole(r); ok {
+		return actor(r) + " " + deed(r) + ", which " + role
+	}
+	if removesSchedule(r) {
+		return actor(r) + " " + deed(r)
+	}
 	changes := strings.Join(describeChanges(r), " ")
 	return actor(r) + " " + deed(r) + because(cmp.Or(changes, r.Detail["Reason"]))
 }
@@ -203,14 +211,11 @@ func attempt(r *fleet.AuditRecord) string {
 		return "open a session" + optional(" as ", word(r.Account())) + where
 	case isCommand:
 		return "run a command" + where
+	case r.Action == ops.SignalExecution.Name:
+		return signalAttempt(r)
 	}
-	return phraseOf(r).present + objectOf(r)
+	return phraseOf(r).present
 }
 
 // deed describes what a successful request did.
-func deed(r *fleet.AuditRecord) string { return phraseOf(r).past + objectOf(r) }
-
-func objectOf(r *fleet.AuditRecord) string {
-	object := cmp.Or(word(shortTarget(r)), hostNames(r))
-	return optional(" ", object)
-}
+func deed(r *fleet.AuditRecord) string { return phraseOf(r).past }

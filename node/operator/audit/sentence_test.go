@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/trust/ops"
 )
 
 // sentencesOf describes the lines of a file. Answers are completed from the requests before them.
@@ -39,6 +40,41 @@ func TestSentences(t *testing.T) {
 	testcheck.Golden(t, "entries.txt", sentencesOf(t, "../../../raftfsm/testdata/audit.jsonl"))
 }
 
+// A denied request often names nothing. The golden file shows that its sentence is still complete, for every operation.
+func TestDenialsWithoutTarget(t *testing.T) {
+	var text bytes.Buffer
+	for _, op := range ops.All {
+		r := fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditDenial, Operator: "eve", Action: op.Name}}
+		text.WriteString(Sentence(&r, nil) + "\n")
+	}
+	testcheck.Golden(t, "denials.txt", text.Bytes())
+}
+
+// Content that the trail has cut short, or that a newer release has written, is still described.
+func TestDescribeContent(t *testing.T) {
+	for content, want := range map[string]string{
+		`{"LDAP":{"Servers":["a","b"]},"Groups":[{"Group":"ops","Roles":["dba"]}],"LifetimeSeconds":28800}`: "Servers=a,b Group=ops Roles=dba LifetimeSeconds=28800",
+		`{"Rules":[{"Operations":["Read"]},{"Operations":["Send…`:                                           "Operations=Read …",
+		`{}`:                      "",
+		"Mail.To=ops@example.com": "Mail.To=ops@example.com",
+	} {
+		if got := describeContent(content); got != want {
+			t.Errorf("%s: got %q, want %q", content, got, want)
+		}
+	}
+}
+
+func FuzzDescribeContent(f *testing.F) {
+	f.Add(`{"Rules":[{"Operations":["Read"],"Labels":{"a":"\n"}}]}`)
+	f.Add(`{"a":[[]]}]`)
+	f.Fuzz(func(t *testing.T, content string) {
+		r := fleet.AuditRecord{Activity: fleet.Activity{Action: "DefineRole", Detail: map[string]string{"Content": content}}}
+		if sentence := Sentence(&r, nil); strings.ContainsAny(sentence, "\n\x1b\u202e") {
+			t.Errorf("%q became %q, which has a control character", content, sentence)
+		}
+	})
+}
+
 var quotation = regexp.MustCompile(`"(\\.|[^"\\])*"`)
 
 func FuzzUserTextStaysQuoted(f *testing.F) {
@@ -52,7 +88,7 @@ func FuzzUserTextStaysQuoted(f *testing.F) {
 		r.Target = text
 		r.Parameters = map[string]string{"commands": text, "reason": text}
 		r.Detail = map[string]string{}
-		for _, key := range []string{"Reason", "Comment", "Message", "User", "RunAs", "Document", "Name", "Role", "ClaimedOperator"} {
+		for _, key := range []string{"Reason", "Comment", "Message", "User", "RunAs", "Document", "Name", "Role", "Type", "Previous", "ClaimedOperator"} {
 			r.Detail[key] = text
 		}
 

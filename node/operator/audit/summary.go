@@ -16,6 +16,7 @@ import (
 	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/bashism"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
 )
 
@@ -222,10 +223,18 @@ func describeChanges(r *fleet.AuditRecord) (parts []string) {
 
 	add("", req.NodeSet)
 	add("", r.Detail["Labels"])
-	add("", r.Detail["Content"])
+	if role, ok := describeRole(r); ok {
+		parts = append(parts, role)
+	} else {
+		add("", describeContent(r.Detail["Content"]))
+	}
 	add("was ", r.Detail["Previous"])
 	add("keys ", req.TagKeys...)
-	add("may ", req.May...)
+	if slices.Contains(req.May, policy.All) {
+		add("", "all permissions")
+	} else {
+		add("may ", req.May...)
+	}
 	add("roles ", req.Roles...)
 	add("replaces ", req.Replaces)
 	add("", req.Schedule)

@@ -40,9 +40,11 @@ func word(name string) string {
 }
 
 // list turns "a,b" into "a and b".
-func list(names string) string {
-	words := operator.Map(strings.Split(names, ","), word)
-	return strings.Join(words, " and ")
+func list(names string) string { return words(strings.Split(names, ","), " and ") }
+
+// words joins names, each as a word.
+func words(names []string, separator string) string {
+	return strings.Join(operator.Map(names, word), separator)
 }
 
 // plainWords turns "TimedOut" into "timed out".

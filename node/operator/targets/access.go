@@ -104,7 +104,10 @@ func (a *Access) Extent(operation string) string {
 		return covers(policy.Host{Labels: labels}) && !covers(policy.Host{Labels: labels, Voter: true})
 	}
 
-	extent := cmp.Or(a.may.Extent(operation), "no hosts")
+	extent := a.may.Extent(operation)
+	if extent == "" {
+		return fmt.Sprintf("within the roles of operator %q, which do not allow %s any host", a.operator, verb)
+	}
 	if slices.ContainsFunc(a.labels, excludesVoters) {
 		extent += " (label rules exclude voters by default)"
 	}
