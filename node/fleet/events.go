@@ -19,6 +19,11 @@ const (
 	EventFailure  = "failure"   // true if it needs attention
 	EventHostName = "host-name" // if it concerns one host
 	EventReport   = "report"    // the text of a patch report, which only notifications have
+
+	// A request for approval has those of these that are known.
+	EventAccess   = "access"   // what the role gives, such as "root on role=web"
+	EventDuration = "duration" // how long temporary access lasts, such as "2h"
+	EventURL      = "url"      // the request's page in the shared console
 )
 
 // Summary returns the event as a sentence. It can contain text from hosts and operators.

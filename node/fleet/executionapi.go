@@ -117,7 +117,7 @@ type ExecutionView struct {
 	Lease string   `json:"Lease,omitempty"` // the lease that an access request asks for
 
 	// Voters before 0.5.0 omit these.
-	Access  string `json:"Access,omitempty"`  // what Role gives, such as "root on role=web", while the request waits
+	Access  string `json:"Access,omitempty"`  // what Role gives, such as "root on role=web", or gave when the request was decided
 	Seconds int64  `json:"Seconds,omitempty"` // how long Lease lasts after the approval
 
 	Approval *ApprovalView `json:"Approval,omitempty"`

@@ -1,6 +1,7 @@
 package executionapi
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -36,9 +37,10 @@ func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) 
 		view.Status = fleet.ExecutionWaiting
 	}
 
-	// Only while the request waits: afterwards, the role may no longer be what the approvers saw.
-	if unprocessed && e.Role != "" {
-		view.Access = rolesummary.Of(sc.Store.RulesAt(e.Role, state.Present))
+	// The role may have changed since the request was decided.
+	if e.Role != "" {
+		decided := cmp.Or(e.Started, e.Ended, state.Present)
+		view.Access = rolesummary.Of(sc.Store.RulesAt(e.Role, decided))
 	}
 
 	switch {

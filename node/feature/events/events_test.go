@@ -147,12 +147,50 @@ func sampleEvents(t *testing.T) (all []Event) {
 		txn.PutDefinedContent(content)
 		txn.PutDefinition(&fleet.Definition{Type: fleet.AssociationType, Name: "sunday", Versions: []fleet.DefinitionVersion{{N: 1, Content: fleet.Sum(content), Stamp: 1}}})
 	})
+	change(store, addAccessRequest)
 	for _, line := range sampleLines() {
 		events, err := parseAll(store.View, line)
 		testcheck.NoError(t, err)
 		all = append(all, events...)
 	}
 	return all
+}
+
+// addAccessRequest adds a request for two hours of sudo with the role db, which was changed afterward, and a shared console.
+func addAccessRequest(txn *state.Txn) {
+	sudo := fleet.AccessRule{
+		Operations: []string{policy.StartSession}, Labels: text{"role": "db"}, Accounts: []string{fleet.Personal}, Groups: []string{"sudo"},
+	}
+	txn.AddRoleVersion("db", state.RoleVersion{Stamp: 1, Rules: []fleet.AccessRule{sudo}})
+	txn.AddRoleVersion("db", state.RoleVersion{Stamp: entry.MaxStamp, Rules: []fleet.AccessRule{{Operations: []string{policy.Read}}}})
+
+	start := `{"Action":"Start","Type":"Access","Role":"db","Comment":"why","Content":"{\"Seconds\":7200}"}`
+	txn.PutRequest(&state.Request{Kind: entry.KindSignal, Object: state.SignalObject(sampleRun, fleet.SignalStart), Request: []byte(start)})
+
+	provider := []byte(`{"LDAP":{"Servers":["ldaps://ldap"],"Consoles":["portal"],"ConsoleURL":"https://fleet.example.com"}}`)
+	txn.PutDefinedContent(provider)
+	txn.PutDefinition(&fleet.Definition{
+		Type: fleet.ProviderType, Name: "corp", Versions: []fleet.DefinitionVersion{{N: 1, Content: fleet.Sum(provider), Stamp: 2}},
+	})
+}
+
+// An approver learns from the event what the role gave when it was requested, for how long, and where to answer.
+func TestApprovalEventHasTerms(t *testing.T) {
+	all := sampleEvents(t)
+	i := slices.IndexFunc(all, func(e Event) bool { return e.DetailType == TypeApproval && e.Text("type") == fleet.AccessType })
+	if i < 0 {
+		t.Fatal("no sample requests access")
+	}
+
+	for key, want := range map[string]string{
+		fleet.EventAccess:   "a personal account (in sudo) on role=db",
+		fleet.EventDuration: "2h",
+		fleet.EventURL:      "https://fleet.example.com/approvals/" + sampleRun,
+	} {
+		if got := all[i].Text(key); got != want {
+			t.Errorf("%s is %q, want %q", key, got, want)
+		}
+	}
 }
 
 // The golden file shows which events page someone, and what they read then.

@@ -104,6 +104,8 @@ func (l Line) approvalEvents() []Event {
 		"required-approvals": float64(l.number("Required")),
 		"command":            command,
 	}
+	terms := l.approvalTerms()
+	terms.addTo(d)
 
 	var requested string
 	switch r.Detail["Type"] {
@@ -115,6 +117,7 @@ func (l Line) approvalEvents() []Event {
 		requested = "runbook " + shorten.Text(r.Target, 64)
 	}
 	what := fmt.Sprintf("Approval needed: %s requests %s%s", requester, requested, prefixed(" with role ", r.Detail["Role"]))
+	what += prefixed(", for ", terms.duration) + prefixed(", to use ", cut(terms.access))
 
 	if message != "" { // quote the requester's text, so that it cannot spoof the rest of the summary
 		message = shorten.Text(fmt.Sprintf("%q", message), 150)

@@ -2,6 +2,7 @@ package sinks
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -260,7 +261,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	noEscaping := func(s string) string { return s } // the body is plain text
 	body := d.list(maxMailText, noEscaping) + "\n\n"
 	for _, e := range msg.Events {
-		report := e.Text(fleet.EventReport)
+		report := cmp.Or(e.Text(fleet.EventReport), approvalDetails(&e))
 		if strings.Contains(body, report) {
 			continue // no report, or one that another event has already added
 		}
@@ -286,6 +287,23 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	var b bytes.Buffer
 	_, err := out.WriteTo(&b)
 	return b.Bytes(), err
+}
+
+// approvalDetails spells out a request for approval, whose line in the digest may be shortened. It returns
+// "" for other events.
+func approvalDetails(e *fleet.Event) string {
+	var text string
+	for _, field := range []struct{ label, key string }{
+		{"Access", fleet.EventAccess}, {"Duration", fleet.EventDuration}, {"Answer at", fleet.EventURL},
+	} {
+		if value := e.Text(field.key); value != "" {
+			text += "  " + field.label + ": " + oneLine(value) + "\n"
+		}
+	}
+	if text == "" {
+		return ""
+	}
+	return fmt.Sprintf("Request %.8s of %s\n%s", oneLine(e.Text("execution-id")), oneLine(e.Text("requester")), text)
 }
 
 var validHostName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)

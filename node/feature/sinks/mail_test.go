@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -120,4 +121,28 @@ func TestMailWithDisabledPasswords(t *testing.T) {
 	}})
 	err := sendOnce(t, mailTo(s, "hunter3", "ops@example.org"), sampleMessage())
 	wantFailure(t, err, "code 535 5.7.139: unless the password is wrong, Microsoft 365", false)
+}
+
+// The line of a request for approval is too long for the digest. The mail still has its terms and its link.
+func TestMailSpellsOutApproval(t *testing.T) {
+	t.Parallel()
+	s := smtptest.Start(t, smtptest.Options{Scheme: "smtp+insecure"})
+	request := sampleEvent(1, strings.Repeat("long ", 200), false)
+	maps.Copy(request.Detail, map[string]any{
+		"execution-id":      "7c1e0000-0000-4000-8000-000000000001",
+		"requester":         "kim@corp",
+		fleet.EventAccess:   "a personal account (in sudo) on role=db",
+		fleet.EventDuration: "2h",
+		fleet.EventURL:      "https://fleet.example.com/approvals/7c1e",
+	})
+
+	testcheck.NoError(t, sendOnce(t, mailTo(s, "", "ops@example.org"), &Message{Events: []fleet.Event{request}}))
+
+	const want = "Request 7c1e0000 of kim@corp\r\n" +
+		"  Access: a personal account (in sudo) on role=db\r\n" +
+		"  Duration: 2h\r\n" +
+		"  Answer at: https://fleet.example.com/approvals/7c1e\r\n"
+	if got := s.Messages()[0].Body; !strings.Contains(got, want) {
+		t.Errorf("the body is %q, want it to contain %q", got, want)
+	}
 }

@@ -15,16 +15,16 @@ import (
 var (
 	EnvelopeKeys = strings.Fields("account detail detail-type id region resources source time version")
 	DetailKeys   = strings.Fields(`
-		Action Definition DefinitionVersion EndTime ExecutedBy ExecutionId StartTime Status StepName Time approvers
+		Action Definition DefinitionVersion EndTime ExecutedBy ExecutionId StartTime Status StepName Time access approvers
 		association-cwe-version association-id association-name association-status-aggregated-count association-version code
 		command command-id comment compliance-status compliance-type creation-date description detailed-status document-name
-		document-version emergency end-time execution-id execution-summary exit-code expire-after failure findings fleet-id
+		document-version duration emergency end-time execution-id execution-summary exit-code expire-after failure findings fleet-id
 		host-labels host-name host-names instance-association-cwe-version instance-id labels last-execution-date last-runtime
 		last-seen last-successful-execution-date last-updated-date lead message name notification operation operator
 		parameter-name parameters parent-execution-id patch-baseline-id policy-type reason record remedy
 		requested-date-time requester required-approvals resource-id
 		resource-type role rule run-id schedule-expression session-id severity source-ip start-time status status-details summary
-		targets task-execution-id task-name type user window-execution-id window-id window-name`)
+		targets task-execution-id task-name type url user window-execution-id window-id window-name`)
 	RecordKeys = strings.Fields("Action Address Count Detail Epoch Hosts Index Kind Observed Operator Outcome Parameters Parent Prev Seq Target Time Voter")
 )
 
