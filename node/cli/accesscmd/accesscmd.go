@@ -17,5 +17,5 @@ var opt = flagdef.Bind[struct {
 
 	DocumentList flagdef.List `flag:"document"`
 
-	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Tunnel flagdef.String
+	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Since, Tunnel flagdef.String
 }]()

@@ -200,17 +200,35 @@ func accessLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := display.NewTable("ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON")
+	head := []string{"ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON"}
+	showComments := slices.ContainsFunc(all, func(v fleet.ExecutionView) bool { return denialComment(&v) != "" })
+	if showComments {
+		head = append(head, "COMMENT")
+	}
+
+	t := display.NewTable(head...)
 	for i := range all {
 		v := &all[i]
 		reason := ""
 		if v.Approval != nil {
 			reason = escapeInvisible(v.Approval.Message)
 		}
-		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v),
-			requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
+		row := []string{
+			display.ShortRunID(v), display.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason,
+		}
+		if showComments {
+			row = append(row, escapeInvisible(denialComment(v)))
+		}
+		t.Add(row...)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+}
+
+func denialComment(v *fleet.ExecutionView) string {
+	if denial := approvals.Denial(v.Approval); denial != nil {
+		return denial.Comment
+	}
+	return ""
 }
 
 // requestStatus describes the status of a request, or of the resulting lease.

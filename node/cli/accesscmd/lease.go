@@ -16,6 +16,7 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
+	"fleet/node/lib/personname"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
 )
@@ -161,6 +162,10 @@ func leaseLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if showLogins {
 		head = append(head, "PROVIDER", "SUBJECT")
 	}
+	showUsers := slices.ContainsFunc(all, func(l fleet.LeaseView) bool { return l.Login != nil && personname.IsGenerated(l.Name) })
+	if showUsers {
+		head = append(head, "USER")
+	}
 
 	t := display.NewTable(head...)
 	for _, l := range all {
@@ -168,9 +173,12 @@ func leaseLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			string(l.Name), l.Status, display.Date(l.Until), string(l.Parent),
 			strings.Join(l.Roles, " "), accessterms.GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
 		}
+		login := cmp.Or(l.Login, &fleet.Login{})
 		if showLogins {
-			login := cmp.Or(l.Login, &fleet.Login{})
 			row = append(row, login.Provider, login.Subject)
+		}
+		if showUsers {
+			row = append(row, login.User)
 		}
 		t.Add(row...)
 	}

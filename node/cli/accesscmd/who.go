@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
+	"fleet/node/operator/audit"
 	"fleet/node/operator/targets"
 )
 
@@ -26,12 +27,21 @@ fleet knows a group's members only while they are logged in; look up the others 
 provider. Indirect ways are left out for those who can already run anything on the host.
 The host's own login policy can still reject an account.
 
+With --at or --since, list everyone who had access at any time in that period, including
+people who have left and hosts that were removed. This omits windows, associations and
+runbooks. If some of the history is missing, the command says so and exits with 5.
+
 Examples:
   fleet access who db1
   fleet access who db1 --account root
+  fleet access who db1 --at 2027-01-02
+  fleet access who db1 --since 7d
   fleet access who --all -o csv > review.csv` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			opt.Account.Define("only access as the account `USER`"),
+			cmdenv.Opt.At.Define("review a past day or `TIME`, such as 2027-01-02 or \"monday 9:30\""),
+			opt.Since.Define("review the period from `TIME` on, such as 7d or 2027-01-01"),
+			cmdenv.Opt.Until.Define("end that period at `TIME` (default now)"),
 			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
 		}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.AnyArgs, accessWho)
@@ -48,20 +58,15 @@ func accessWho(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	return env.WithClient(c, func(api *client.Client) error {
-		var ids []string
-		if !selector.All || len(selector.Exclude) > 0 {
-			selected, err := targets.Resolve(c.Context, api, selector)
-			if err != nil {
-				return err
-			}
-			env.Notes(selected.Notes)
-			if len(selected.Nodes) == 0 {
-				return fleet.Errorf(fleet.NotFound, "no host is selected")
-			}
-			ids = operator.Map(selected.Nodes, func(n fleet.NodeView) string { return string(n.InstanceId) })
-		}
+	if cmdenv.Opt.At.IsSet(c) || opt.Since.IsSet(c) || cmdenv.Opt.Until.IsSet(c) {
+		return accessWhoPast(env, c, selector)
+	}
 
+	return env.WithClient(c, func(api *client.Client) error {
+		ids, err := selectedIDs(env, c, api, selector)
+		if err != nil {
+			return err
+		}
 		all, err := access.Who(c.Context, api, ids, opt.Account.Get(c))
 		if err != nil {
 			return err
@@ -75,8 +80,37 @@ func accessWho(env *cmdenv.Env, c *cli.Context) error {
 			a := &all[i]
 			t.Add(a.Host, a.Who, a.Kind, access.AccountsText(a), a.Allows, display.Date(a.Until), a.How)
 		}
-		names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
-		names = slices.Compact(slices.Sorted(slices.Values(names)))
-		return env.Print(c, cmdenv.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
+		return printAccess(env, c, all, t)
 	})
+}
+
+// selectedIDs returns the IDs of the selected hosts, or nil for all hosts.
+func selectedIDs(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) ([]string, error) {
+	if selector.All && len(selector.Exclude) == 0 {
+		return nil, nil
+	}
+
+	selected, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return nil, err
+	}
+	env.Notes(selected.Notes)
+	if len(selected.Nodes) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "no host is selected")
+	}
+	return targets.IDs(selected.Nodes), nil
+}
+
+func printAccess(env *cmdenv.Env, c *cli.Context, all []fleet.HostAccess, t *display.Table) error {
+	realNames := audit.RealNames{}
+	for _, a := range all {
+		if a.User != "" {
+			realNames[a.Who] = a.User
+		}
+	}
+	defer env.Notes(realNames.Notes())
+
+	names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
 }
