@@ -30,6 +30,9 @@ type approvalRow struct {
 	Approval                            fleet.ApprovalView // without its subject
 	Missing                             int                // approvals still required
 	Sentence                            string             // who wants what; set while the request waits
+
+	Access  string // the accounts and hosts that Role gives, or gave when the request was decided
+	Seconds int64  // how long temporary access lasts
 }
 
 // approvalRowOf returns nil if the execution has not asked for an approval.
@@ -49,6 +52,8 @@ func approvalRowOf(e fleet.ExecutionView) *approvalRow {
 		Due:      e.Due,
 		Approval: *e.Approval,
 		Missing:  approvals.Missing(e.Approval),
+		Access:   e.Access,
+		Seconds:  e.Seconds,
 	}
 	row.Approval.Subject = ""
 

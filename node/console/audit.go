@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/operator/audit"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/policy"
@@ -14,6 +15,7 @@ var auditRoutes = []Route{
 	read("audit.choices", listAuditChoices),
 	read("audit.search", searchAudit),
 	read("audit.verify", verifyAudit),
+	duplex("audit.export", exportAudit),
 }
 
 const maxAuditLines = 1000
@@ -34,6 +36,7 @@ type auditSearch struct {
 type auditLine struct {
 	fleet.AuditRecord
 	Person   string
+	User     string `json:",omitempty"` // the real name of Person, if that does not spell it
 	Account  string
 	From     string
 	Sentence string
@@ -88,7 +91,9 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	}
 
 	var records []*fleet.AuditRecord
+	var people audit.People
 	found, err := audit.List(ctx, c.api, req, func(r *fleet.AuditRecord, _ []byte) error {
+		people.Add(r)
 		records = append(records, r)
 		return nil
 	})
@@ -99,10 +104,16 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 	if err != nil {
 		return auditPage{}, err
 	}
+	realNames, err := people.RealNames(ctx, c.api)
+	if err != nil {
+		return auditPage{}, err
+	}
 
 	p := auditPage{Period: req.Period, Brief: req.Brief, Result: *found, Gaps: audit.Gaps(found)}
 	for _, r := range slices.Backward(records) {
-		p.Lines = append(p.Lines, auditLineOf(r, earlier))
+		line := auditLineOf(r, earlier)
+		line.User = realNames[line.Person]
+		p.Lines = append(p.Lines, line)
 	}
 	p.Notes, err = audit.OpenAtStart(ctx, c.api, req)
 	if err != nil {
@@ -128,4 +139,33 @@ func verifyAudit(ctx context.Context, c *caller, _ none) (auditVerdict, error) {
 	}
 	unverified, damage := audit.Verdict(found)
 	return auditVerdict{*found, unverified, problemOf(damage)}, nil
+}
+
+// maxAuditExport limits the bytes of an export, which the browser holds in memory.
+const maxAuditExport = 256 << 20
+
+// An auditExport describes a signed export that has been sent.
+type auditExport struct {
+	Lines      int
+	FleetID    fleet.ID
+	TrustFloor string
+	Missing    string // the ranges of lines that the voter lacks
+}
+
+// exportAudit sends the bytes of a signed export, followed by one event that describes it.
+func exportAudit(ctx context.Context, c *caller, req struct{ Since, Until string }, send func(auditExport) error, s *socket) error {
+	go s.discardInput()
+
+	period, err := audit.ParsePeriod(req.Since, req.Until, now(ctx))
+	if err != nil {
+		return err
+	}
+	tooLarge := fleet.Errorf(fleet.TooLarge, "the export is larger than %s", operator.Size(maxAuditExport)).
+		WithHint("export a shorter period")
+
+	report, err := audit.Export(ctx, c.api, period, &limitedDownload{to: s, left: maxAuditExport, tooLarge: tooLarge})
+	if err != nil {
+		return err
+	}
+	return send(auditExport{Lines: report.Lines, FleetID: report.FleetId, TrustFloor: report.TrustFloor, Missing: audit.Ranges(report.Gaps)})
 }

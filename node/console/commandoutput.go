@@ -79,7 +79,9 @@ func commandDownload(
 	go s.discardInput()
 
 	if ref.Host == "" {
-		return run.WriteResults(ctx, c.api, ref.ID, &limitedDownload{s, commandMaxDownload})
+		tooLarge := fleet.Errorf(fleet.TooLarge, "the output of all hosts is larger than %s", operator.Size(commandMaxDownload)).
+			WithHint("download single hosts")
+		return run.WriteResults(ctx, c.api, ref.ID, &limitedDownload{to: s, left: commandMaxDownload, tooLarge: tooLarge})
 	}
 
 	req, err := ref.request(ctx, c)
@@ -92,15 +94,15 @@ func commandDownload(
 }
 
 type limitedDownload struct {
-	to   io.Writer
-	left int
+	to       io.Writer
+	left     int
+	tooLarge error
 }
 
 func (d *limitedDownload) Write(b []byte) (int, error) {
 	d.left -= len(b)
 	if d.left < 0 {
-		return 0, fleet.Errorf(fleet.TooLarge, "the output of all hosts is larger than %s", operator.Size(commandMaxDownload)).
-			WithHint("download single hosts")
+		return 0, d.tooLarge
 	}
 	return d.to.Write(b)
 }

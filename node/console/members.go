@@ -62,6 +62,9 @@ func listTeam(ctx context.Context, c *caller, req teamSearch) (teamPage, error) 
 			return true
 		}
 		texts := append([]string{string(member.Name)}, member.Roles...)
+		if last := member.LastLogin; last != nil && last.Login != nil {
+			texts = append(texts, last.Login.User)
+		}
 		return !req.matches(texts...)
 	})
 	shown, page := pageOf(found, req.Page, pageSize)

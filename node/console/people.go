@@ -91,6 +91,9 @@ func listLeases(ctx context.Context, c *caller, req leaseSearch) (p leasePage, _
 
 	found := slices.DeleteFunc(all, func(l fleet.LeaseView) bool {
 		texts := append([]string{string(l.Name), string(l.Parent)}, l.Roles...)
+		if l.Login != nil {
+			texts = append(texts, l.Login.User)
+		}
 		return !req.matches(texts...)
 	})
 	p.Leases, p.Paging = pageOf(found, req.Page, pageSize)

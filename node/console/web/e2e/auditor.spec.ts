@@ -1,4 +1,5 @@
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import type { Locator, Page } from "@playwright/test";
 import { Shell } from "./fleet";
 import { connect, enter, line } from "./terminal";
@@ -104,7 +105,23 @@ test("an auditor finds who was root on a host, who approved it and what they typ
 
     await open(page, "Approvals");
     await expect(rows(page, "History").filter({ hasText: person })).toContainText("Approved");
-    expect(await downloaded(page, button(page, "CSV").last())).toContain(`${person},${role}`);
+    expect(await downloaded(page, button(page, "CSV").last())).toContain(`${person},${role},root on role=web,2h,`);
+  });
+
+  await test.step("a signed export", async () => {
+    await open(page, "Audit");
+    await button(page, "Signed export").click();
+    const dialog = page.getByRole("dialog");
+    await field(dialog, "Since").fill("1h");
+    const exported = await downloaded(page, button(dialog, "Export"));
+    expect(exported).toContain(role);
+    await expect(dialog.getByRole("status")).toContainText(/Exported [\d,]+ lines/);
+    await inspect(page, "audit-export");
+
+    writeFileSync(join(admin.dir, "audit.jsonl"), exported);
+    const verify = await dialog.locator(".command code").last().innerText();
+    expect(await admin.run(`${verify}; rm audit.jsonl`)).toMatch(/status +intact/);
+    await page.keyboard.press("Escape");
   });
 
   await test.step("what they typed", async () => {

@@ -104,6 +104,44 @@ test("the access review says who can be which account on which hosts", async ({ 
   await admin.run(`fleet operator rm ${name}; fleet role rm ${name}`);
 });
 
+test("a review of a past period has a leaver, with the labels of that time", async ({ page, admin }) => {
+  const name = unique("leaver");
+  await admin.run(`fleet node label node16 ${name}=yes`);
+  await admin.operator(name, `--may StartSession --account +personal --group sudo --label ${name}=yes`);
+  await admin.run(`fleet operator rm ${name}; fleet role rm ${name}; fleet node label node16 ${name}-`);
+  const leaver = rows(page, "Access review").filter({ hasText: name });
+
+  await page.goto("/hosts/node16/access");
+  await expect(rows(page, "Who can reach this host").first()).toBeVisible();
+  await expect(page.getByText(name)).toHaveCount(0);
+  await page.getByRole("link", { name: "who could reach this host in the last 7 days" }).click();
+
+  // With sudo, their own account counts as root.
+  await field(page, "Account").fill("root");
+  await field(page, "Person, group or role").fill(name);
+  await button(page, "Search").click();
+  await expect(rows(page, "Access review")).toHaveCount(1);
+  await expect(leaver).toContainText("their own account (groups: sudo)");
+  await expect(page.getByText(/This covers 1 host from .* without access through windows/)).toBeVisible();
+  const time = expect.stringMatching(/^\d{4}-/);
+  expect(await downloadRows(page, "Access review")).toMatchObject([{ Who: name, Hosts: "node16", Began: time, Ended: time }]);
+  expect(await admin.run(await shownCommand(page))).toContain(name);
+  await inspect(page, "access-review-past");
+
+  await page.goto(`/people/review?hosts=node17&since=7d`);
+  await expect(rows(page, "Access review").first()).toBeVisible();
+  await expect(leaver).toHaveCount(0);
+
+  // A test cannot wait for the trail to expire.
+  const Message = "access before 2026-01-01T00:00:00Z is unknown, because the audit trail starts then";
+  await page.route("**/api/people.review", async (route) => {
+    const json = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...json, Past: { ...json.Past, Gaps: [{ Message }] } } });
+  });
+  await page.reload();
+  await expect(page.getByText(/is unknown, because the audit trail starts then/)).toBeVisible();
+});
+
 // Every host of this fleet is the test's own machine, where no account may be created, so the responses are simulated.
 test("a person who uses single sign-on has their own account, and can log in again", async ({ page }) => {
   const Name = "ada@corp";

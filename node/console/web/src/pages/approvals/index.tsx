@@ -46,10 +46,24 @@ const pastColumns: Column<ApprovalRow>[] = [
   { title: "Time", class: "wide", cell: (r) => <Time at={r.Due} /> },
 ];
 
+/** Formats a duration without rounding, such as "1h 30m". Only temporary access has one. */
+function exactDuration(seconds: number): string {
+  const units = { h: Math.floor(seconds / 3600), m: Math.floor(seconds / 60) % 60, s: seconds % 60 };
+  return Object.entries(units)
+    .flatMap(([unit, n]) => (n ? [`${n}${unit}`] : []))
+    .join(" ");
+}
+
 const downloadOnlyColumns: Column<ApprovalRow>[] = [
   { title: "ID", cell: (r) => r.ID },
   { title: "Requester", cell: (r) => r.Approval.Requester },
   { title: "Role", cell: (r) => r.Role },
+  { title: "Accounts and hosts", cell: (r) => r.Access },
+  { title: "Duration", cell: (r) => exactDuration(r.Seconds) },
+  {
+    title: "Comments",
+    cell: (r) => r.Approval.Answers?.flatMap((a) => (a.Comment ? [`${a.Person}: ${a.Comment}`] : [])).join("; "),
+  },
 ];
 
 async function allRequests(route: "approvals.allPending" | "approvals.allAnswered"): Promise<List<ApprovalRow>> {

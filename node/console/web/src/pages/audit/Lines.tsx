@@ -38,6 +38,12 @@ function WhatHappened({ line }: { line: AuditLine }) {
         <Time at={seconds(line.Time)} absolute />
       </div>
       <Sentence line={line} />
+      {line.User && (
+        <span class="muted" data-verbatim>
+          {" "}
+          (user name: {line.User})
+        </span>
+      )}
       <span class="audit-links">
         {line.Command && <Subject line={line}>{line.Kind === "session" ? "Session" : "Command"}</Subject>}
         {line.Request && <a href={href(["approvals", line.Request])}>Request</a>}
@@ -47,7 +53,7 @@ function WhatHappened({ line }: { line: AuditLine }) {
 }
 
 /** Returns the line as the voters stored it. */
-function recordOf({ Person, Account, From, Sentence, Request, Command, ...record }: AuditLine) {
+function recordOf({ Person, User, Account, From, Sentence, Request, Command, ...record }: AuditLine) {
   return record;
 }
 
@@ -66,6 +72,7 @@ const downloadColumns: Column<AuditLine>[] = [
   textColumn("Request", (line) => line.Request),
   textColumn("From", (line) => line.From),
   textColumn("Record", (line) => JSON.stringify(recordOf(line))),
+  textColumn("User name", (line) => line.User),
 ];
 
 interface LinesProps {

@@ -1,5 +1,5 @@
 import "./audit.css";
-import { RefreshCw, ShieldCheck } from "lucide-preact";
+import { Download, RefreshCw, ShieldCheck } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { AuditPage, AuditVerdict } from "../../../api.gen";
 import { useAction, useQuery } from "../../api/hooks";
@@ -8,6 +8,7 @@ import { Empty, Load, Notes, Warnings } from "../../ui/states";
 import { count, flag } from "../../ui/text";
 import { useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
+import { Export } from "./Export";
 import { Filters, filterNames } from "./Filters";
 import { Lines, seconds } from "./Lines";
 import { maxLines, searchOf, untilOlderThan } from "./search";
@@ -46,6 +47,7 @@ export function Audit(_: { path: string[] }) {
   const results = query.problem?.kind === "invalid" ? { ...query, data: undefined } : query;
 
   const verification = useVerification();
+  const [exporting, setExporting] = useState(false);
 
   const showOlder = (page: AuditPage) => {
     if (query.loading) return;
@@ -75,6 +77,10 @@ export function Audit(_: { path: string[] }) {
           <button type="button" onClick={verification.start}>
             <ShieldCheck />
             Verify trail
+          </button>
+          <button type="button" onClick={() => setExporting(true)}>
+            <Download />
+            Signed export
           </button>
         </>
       }
@@ -107,6 +113,7 @@ export function Audit(_: { path: string[] }) {
         )}
       </Load>
       {verification.dialog}
+      {exporting && <Export since={value("since")} until={value("until")} onClose={() => setExporting(false)} />}
     </Page>
   );
 }

@@ -2,6 +2,7 @@ import type { FleetHostAccess, FleetNodeView } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Empty, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
+import { href } from "../../ui/url";
 import { wayColumns, whoColumn } from "./ways";
 
 const columns = [whoColumn, ...wayColumns];
@@ -23,7 +24,11 @@ export function HostAccess({ host }: { host: FleetNodeView }) {
           />
           <p class="muted">
             The members of a group are known only while they are logged in. For all hosts, see the{" "}
-            <a href="/people/review">access review</a>.
+            <a href="/people/review">access review</a>. It also shows{" "}
+            <a href={href(["people", "review"], { hosts: host.Name, since: "7d" })}>
+              who could reach this host in the last 7 days
+            </a>
+            .
           </p>
         </>
       )}

@@ -19,7 +19,11 @@ function kindOf(lease: FleetLeaseView) {
 }
 
 export const leaseColumns: Column<FleetLeaseView>[] = [
-  { title: "Name", class: "wrap", cell: (lease) => (lease.Login ? <PersonLink name={lease.Name} /> : lease.Name) },
+  {
+    title: "Name",
+    class: "wrap",
+    cell: (lease) => (lease.Login ? <PersonLink name={lease.Name} user={lease.Login.User} /> : lease.Name),
+  },
   { title: "Kind", class: "wide wrap", cell: kindOf },
   { title: "Roles", class: "wide wrap", cell: rolesOrPermissions },
   {

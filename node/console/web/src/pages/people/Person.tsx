@@ -103,6 +103,7 @@ function Access({ member }: { member: AccessMember }) {
       <Facts
         facts={{
           Kind: kindOfMember(member),
+          "User name": LastLogin?.Login?.User,
           "Can log in": canLogIn(member),
           Roles: rolesOfMember(member),
           "Personal account": personalAccount(member),

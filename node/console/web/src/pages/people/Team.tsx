@@ -10,7 +10,11 @@ import { PeoplePage } from "./frame";
 import { kindOfMember, PersonLink, rolesOfMember } from "./parts";
 
 const columns: Column<TeamRow>[] = [
-  { title: "Name", class: "wrap tight", cell: (member) => <PersonLink name={member.Name} /> },
+  {
+    title: "Name",
+    class: "wrap tight",
+    cell: (member) => <PersonLink name={member.Name} user={member.LastLogin?.Login?.User} />,
+  },
   { title: "Status", cell: (member) => <Status value={member.Status} /> },
   { title: "Roles", class: "wrap tight", cell: rolesOfMember },
   { title: "Temporary access", class: "wide wrap", cell: (member) => member.Approved?.join(", ") },

@@ -6,7 +6,7 @@ import { capitalized, permissionWords } from "../../ui/words";
 import { PersonLink } from "./parts";
 import { accountWords } from "./Rules";
 
-function who({ Who, Kind }: FleetHostAccess) {
+function who({ Who, User, Kind }: FleetHostAccess) {
   switch (Kind) {
     case "root key":
       return "Anyone with the root key";
@@ -15,7 +15,7 @@ function who({ Who, Kind }: FleetHostAccess) {
     case "group":
       return `Members of ${Who}`;
     default:
-      return <PersonLink name={Who} />;
+      return <PersonLink name={Who} user={User} />;
   }
 }
 
@@ -28,7 +28,7 @@ function why({ How, Lease }: FleetHostAccess): string {
 
 export const whoColumn: Column<FleetHostAccess> = { title: "Who", class: "wrap tight", cell: who, value: (way) => way.Who };
 
-export const wayColumns: Column<FleetHostAccess>[] = [
+const commonColumns: Column<FleetHostAccess>[] = [
   {
     title: "Account",
     class: "wrap tight",
@@ -37,5 +37,16 @@ export const wayColumns: Column<FleetHostAccess>[] = [
   { title: "Can run", class: "wrap tight", cell: (way) => capitalized(way.Allows) },
   { title: "Why", class: "wrap roomy", cell: why },
   { title: "Kind", class: "wide", cell: (way) => sentence(way.Kind) },
+];
+
+export const wayColumns: Column<FleetHostAccess>[] = [
+  ...commonColumns,
   { title: "Ends", class: "wide", cell: (way) => <Time at={way.Until} /> },
+];
+
+/** For a past period. Access that began before it, or outlasted it, lacks that time. */
+export const pastWayColumns: Column<FleetHostAccess>[] = [
+  ...commonColumns,
+  { title: "Began", class: "wrap tight", cell: (way) => (way.From ? <Time at={way.From} absolute /> : "Earlier") },
+  { title: "Ended", class: "wrap tight", cell: (way) => (way.Until ? <Time at={way.Until} absolute /> : "Not in this period") },
 ];
