@@ -270,3 +270,74 @@ func TestHistoryReportsRestore(t *testing.T) {
 		}
 	}
 }
+
+// A role that selects hosts by label excludes voters. So Kim's access to web ends when it becomes one.
+func TestHistoryFollowsVoters(t *testing.T) {
+	w := newTeamWorld(t)
+	w.addOperator("kim", "web-shell")
+	before := w.wait(time.Hour)
+	w.Append(0, entry.EncodeLine(&fleet.AuditRecord{Time: w.now.UTC().Format(fleet.AuditTimeLayout), Activity: fleet.Activity{
+		Action: fleet.ActionChangeTrust,
+		Hosts:  []fleet.AuditHost{{ID: nodeID("web")}},
+		Detail: map[string]string{"Version": "2"},
+	}}))
+	after := w.wait(time.Hour)
+
+	for moment, want := range map[time.Time]string{before: "web", after: "voter"} {
+		rows, result, err := w.reviewPast(pastQuery{since: moment, until: moment.Add(time.Second)})
+		testcheck.NoError(t, err)
+
+		kims := slices.DeleteFunc(rows, func(row fleet.HostAccess) bool { return row.Who != "kim" })
+		if len(kims) != 1 || kims[0].Host != want || len(result.Gaps) > 0 {
+			t.Errorf("at %s: Kim has %+v with gaps %v, want only %s", moment, kims, result.Gaps, want)
+		}
+	}
+}
+
+// Kim has two logins, gets approved access, and one login is revoked. Once the state has deleted the leases, it is
+// unknown whether that login had asked. The access is then listed as certain only until the revocation.
+func TestHistoryMarksUncertainAccess(t *testing.T) {
+	w := newTeamWorld(t)
+	w.putOperator(entry.PutOperatorV1{Name: "approver", PublicKey: publicKey("approver"), May: []string{policy.Read}})
+	onRequest := fleet.AccessRole{
+		Rules:     []fleet.AccessRule{{Operations: []string{policy.SendCommand}}},
+		Approvers: &fleet.Approvers{From: []string{"approver"}, Required: 1},
+	}
+	w.define(fleet.RoleType, "root", policy.Encode(&onRequest))
+	w.groups["team"] = []string{"root"}
+	w.putProvider()
+
+	w.login("kim", "team", 0)
+	second := entry.CreateLeaseV1{
+		Name: "kim@corp", PublicKey: publicKey("second"), Roles: []string{"root"}, Until: w.now.Add(time.Hour).Unix(),
+		Login: &fleet.Login{Provider: "corp", Issuer: "ldap:corp", Subject: "kim", User: "kim", Groups: []string{"team"}},
+	}
+	w.must(&entry.CreateLease{Authority: w.signed("ada", "CreateLease", second)})
+	if !w.askFor("kim@corp", "root", "approved") {
+		t.Fatal("the request was not granted")
+	}
+	began := w.wait(time.Minute)
+	w.must(&entry.RevokeLease{Authority: w.signed("ada", "RevokeLease", entry.RevokeLeaseV1{Name: second.Name, PublicKey: second.PublicKey})})
+
+	uncertainty := func() (marks []bool) {
+		rows, _, err := w.reviewPast(pastQuery{since: began, until: w.now, hosts: []string{"db"}})
+		testcheck.NoError(t, err)
+		for _, row := range rows {
+			if row.Lease == "approved" {
+				marks = append(marks, strings.Contains(row.How, maybeSuspended))
+			}
+		}
+		return marks
+	}
+
+	w.wait(time.Minute)
+	if got, want := uncertainty(), []bool{false}; !slices.Equal(got, want) {
+		t.Errorf("while the lease is stored, its rows are uncertain: %v, want %v", got, want)
+	}
+
+	w.wait(48 * time.Hour)
+	w.addOperator("later", "web-shell") // any entry prunes leases
+	if got, want := uncertainty(), []bool{false, true}; !slices.Equal(got, want) {
+		t.Errorf("after the lease is deleted, its rows are uncertain: %v, want %v", got, want)
+	}
+}

@@ -37,8 +37,7 @@ func findHosts(v state.View, wanted []string) ([]*fleet.Node, error) {
 	names := map[string]bool{}
 	for _, name := range wanted {
 		if known[name] == nil {
-			return nil, fleet.Errorf(fleet.NotFound, "no current or removed host is named %.80q", name).
-				WithHint("list them with: fleet node ls, fleet node ls --removed")
+			return nil, fleet.Errorf(fleet.NotFound, "no current or removed host is named %.80q", name)
 		}
 		for _, n := range known[name] {
 			found[n.ID] = true
