@@ -93,7 +93,7 @@ func readProbes() map[string][]object {
 		"TestNotification":        {{"Name": "hush-notification"}},
 		"ListEvents":              {{}, {"On": []string{"audit"}}, {"On": []string{"host"}, "InstanceIds": []string{host(hushDB)}}},
 		"ListAudit":               {{}},
-		"ListPastAccess":          {{}},
+		"ListPastAccess":          {{"Period": fleet.AuditPeriod{Since: time.Unix(1, 0)}}},
 		"ExportAudit":             {{}},
 		"VerifyAudit":             {{}},
 		"DescribePatchRuns":       {{}, {"Window": "hush-window"}},

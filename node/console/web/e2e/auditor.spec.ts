@@ -119,7 +119,7 @@ test("an auditor finds who was root on a host, who approved it and what they typ
     await inspect(page, "audit-export");
 
     writeFileSync(join(admin.dir, "audit.jsonl"), exported);
-    const verify = await dialog.locator(".command code").last().innerText();
+    const verify = await dialog.locator("pre").innerText();
     expect(await admin.run(`${verify}; rm audit.jsonl`)).toMatch(/status +intact/);
     await page.keyboard.press("Escape");
   });

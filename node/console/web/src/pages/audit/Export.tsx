@@ -4,9 +4,9 @@ import type { Problem } from "../../api/problem";
 import { openStream } from "../../api/stream";
 import { download } from "../../ui/download";
 import { Dialog, Field } from "../../ui/forms";
-import { Command } from "../../ui/Page";
+import { Command, Output } from "../../ui/Page";
 import { Failure, Notice } from "../../ui/states";
-import { count, flag } from "../../ui/text";
+import { commandLine, count, flag } from "../../ui/text";
 
 const file = "audit.jsonl";
 
@@ -70,7 +70,9 @@ function Saved({ export: { Lines, FleetID, TrustFloor, Missing } }: { export: Au
         <Notice>The export lacks lines {Missing}, which the voter did not have. Its signed first line declares this.</Notice>
       )}
       <p role="status">Exported {count(Lines, "line")}. Give the auditor this command separately from the file:</p>
-      <Command words={["audit", "verify", file, flag("--fleet-id", FleetID), flag("--trust-floor", TrustFloor)]} />
+      <Output
+        text={commandLine(["fleet", "audit", "verify", file, flag("--fleet-id", FleetID), flag("--trust-floor", TrustFloor)])}
+      />
     </>
   );
 }

@@ -10,7 +10,7 @@ import { count, flag, operand } from "../../ui/text";
 import { href, searchFor, useFilters, usePage, useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
 import { PeoplePage } from "./frame";
-import { pastWayColumns, wayColumns, whoColumn } from "./ways";
+import { pastDownloadColumns, pastWayColumns, wayColumns, whoColumn } from "./ways";
 
 function hostsCell(hosts: HostSet) {
   if (hosts.Cut) return `${hosts.Set} (${count(hosts.Count, "host")})`;
@@ -18,7 +18,6 @@ function hostsCell(hosts: HostSet) {
 }
 
 const hostsColumn: Column<ReviewRow> = { title: "Hosts", class: "wrap tight", cell: (row) => hostsCell(row.Hosts) };
-const userColumn: Column<ReviewRow> = { title: "User name", cell: (row) => row.User };
 
 const presentColumns: Column<ReviewRow>[] = [whoColumn, hostsColumn, ...wayColumns];
 const pastColumns: Column<ReviewRow>[] = [whoColumn, hostsColumn, ...pastWayColumns];
@@ -86,7 +85,7 @@ export function Review() {
               label="Access review"
               rows={page.Rows}
               columns={page.Past ? pastColumns : presentColumns}
-              downloadColumns={page.Past && [...pastColumns, userColumn]}
+              downloadColumns={page.Past && [whoColumn, hostsColumn, ...pastDownloadColumns]}
               paging={page.Paging}
               allRows={allRows}
               empty={<Empty title={(page.Past?.Hosts ?? page.Reviewed.Count) ? "No access matches" : "No hosts match"} />}

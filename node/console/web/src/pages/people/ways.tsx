@@ -44,9 +44,26 @@ export const wayColumns: Column<FleetHostAccess>[] = [
   { title: "Ends", class: "wide", cell: (way) => <Time at={way.Until} /> },
 ];
 
-/** For a past period. Access that began before it, or outlasted it, lacks that time. */
+// Access that began before a past period, or outlasted it, lacks that time.
+const began = (way: FleetHostAccess) => (way.From ? <Time at={way.From} absolute /> : "Earlier");
+const ended = (way: FleetHostAccess) => (way.Until ? <Time at={way.Until} absolute /> : "Not in this period");
+
 export const pastWayColumns: Column<FleetHostAccess>[] = [
   ...commonColumns,
-  { title: "Began", class: "wrap tight", cell: (way) => (way.From ? <Time at={way.From} absolute /> : "Earlier") },
-  { title: "Ended", class: "wrap tight", cell: (way) => (way.Until ? <Time at={way.Until} absolute /> : "Not in this period") },
+  {
+    title: "When",
+    cell: (way) => (
+      <>
+        <div>Began: {began(way)}</div>
+        <div>Ended: {ended(way)}</div>
+      </>
+    ),
+  },
+];
+
+export const pastDownloadColumns: Column<FleetHostAccess>[] = [
+  ...commonColumns,
+  { title: "Began", cell: began },
+  { title: "Ended", cell: ended },
+  { title: "User name", cell: (way) => way.User },
 ];
