@@ -3,10 +3,10 @@ package sinks
 import (
 	"encoding/hex"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
