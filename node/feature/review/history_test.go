@@ -341,3 +341,22 @@ func TestHistoryMarksUncertainAccess(t *testing.T) {
 		t.Errorf("after the lease is deleted, its rows are uncertain: %v, want %v", got, want)
 	}
 }
+
+// The provider takes the role from Kim's only group while she is logged in. Her access surely ends then.
+func TestHistoryEndsLoginThatLostItsRole(t *testing.T) {
+	w := newTeamWorld(t)
+	w.login("kim", "team", 0)
+	before := w.wait(time.Hour)
+	w.groups["team"] = []string{"viewer"}
+	w.putProvider()
+	after := w.wait(time.Hour)
+
+	for moment, want := range map[time.Time]string{before: "(root-key) ada kim@corp team@corp", after: "(root-key) ada"} {
+		rows, _, err := w.reviewPast(pastQuery{since: moment, until: moment.Add(time.Second), hosts: []string{"web"}})
+		testcheck.NoError(t, err)
+
+		if got := namesIn(rows); got != want {
+			t.Errorf("at %s: %q, want %q", moment, got, want)
+		}
+	}
+}
