@@ -155,6 +155,23 @@ def test_run_outlives_its_gateway(admin, gateway, ssm, ids, runbook):
     fails("InvalidAutomationStatusUpdateException", ssm.stop_automation_execution, AutomationExecutionId=id)
 
 
+def test_command_steps_show_outputs_that_the_runbook_does_not_use(ssm, ids, runbook):
+    """As in SSM, a step on one host has its status, exit code and output. A step on several has only the status."""
+    on_web = {"name": "many", "action": "aws:runCommand", "inputs": {"DocumentName": "AWS-RunShellScript", "Targets": WEB, "Parameters": {"commands": ["true"]}}}
+    name = runbook(shell("greet", "echo hello"), on_web, shell("fail", "echo sorry; exit 3"), parameters=HOST)
+
+    id = start(ssm, name, Parameters={"InstanceId": [ids["node02"]]})
+    steps = reach(ssm, id, "Failed")["StepExecutions"]
+
+    assert paginate(ssm, "describe_automation_step_executions", "StepExecutions", AutomationExecutionId=id) == steps
+    assert all(s["Outputs"].pop("CommandId") for s in steps)
+    assert [s["Outputs"] for s in steps] == [
+        {"Status": ["Success"], "ResponseCode": ["0"], "Output": ["hello"]},
+        {"Status": ["Success"]},
+        {"Status": ["Failed"], "ResponseCode": ["3"], "Output": ["sorry"]},
+    ]
+
+
 def test_rate_control(ssm, ids, runbook):
     name, web = runbook(shell("run", "true"), parameters=HOST), sorted([ids["node02"], ids["node03"]])
     control = {"TargetParameterName": "InstanceId", "Targets": WEB, "MaxConcurrency": "2", "MaxErrors": "1"}

@@ -143,6 +143,7 @@ func getAutomation(
 	if err != nil {
 		return nil, err
 	}
+	addCommandOutputs(ctx, c, r, d.StepExecutions)
 
 	// Under rate control, the first step starts a child run for each target. automationSteps returns
 	// the children that have started as steps, each named after its target.

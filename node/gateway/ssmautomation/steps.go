@@ -303,5 +303,6 @@ func describeStepExecutions(
 		return nil, err
 	}
 	all, next, err := listing.Page(c, all, func(s *model.StepExecution) string { return order[s.StepExecutionId] })
+	addCommandOutputs(ctx, c, r, all)
 	return &model.DescribeAutomationStepExecutionsResult{StepExecutions: all, NextToken: next}, err
 }
