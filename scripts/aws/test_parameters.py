@@ -1,5 +1,7 @@
 import concurrent.futures
 import json
+import pathlib
+import re
 
 import botocore.exceptions
 import pytest
@@ -210,3 +212,33 @@ def test_fleet_cli_shows_the_expiration(admin, ssm, root):
     ssm.put_parameter(Name=name, Type="String", Value="old", Tier="Advanced", Policies=json.dumps([policy]))
     assert when in admin.run(f"fleet param show {name}")
     assert when in admin.run(f"fleet param put {name} new 2>&1")
+
+
+@pytest.mark.parametrize("path, hint", [("/aws/reference/secretsmanager", "Secrets Manager"), ("/aws/service/debian", "public parameters")])
+def test_parameters_that_aws_provides_have_a_hint(logged, path, hint):
+    """The responses stay SSM's for a missing parameter, but each comes with the reason."""
+    ssm, warnings = logged
+
+    assert hint in fails("ParameterNotFound", ssm.get_parameter, Name=path + "/x", WithDecryption=True)
+
+    assert ssm.get_parameters(Names=[path + "/x"])["InvalidParameters"] == [path + "/x"]
+    assert hint in warnings()
+
+    assert ssm.get_parameters_by_path(Path=path)["Parameters"] == []
+    assert hint in warnings()
+
+    assert ssm.get_parameters_by_path(Path="/awsome/service")["Parameters"] == []
+    assert warnings() == ""
+
+
+def test_the_key_in_the_gateway_guide_manages_a_secure_string(limited):
+    """These are the calls of Terraform's aws_ssm_parameter, which reads a value back after writing it."""
+    guide = (pathlib.Path(__file__).parents[2] / "docs/automate/gateway.md").read_text()
+    ssm, name = limited(re.search(r"fleet role put shop-ci (.*)", guide)[1]), "/shop/" + unique("password")
+
+    ssm.put_parameter(Name=name, Type="SecureString", Value="secret")
+
+    assert ssm.get_parameter(Name=name, WithDecryption=True)["Parameter"]["Value"] == "secret"
+    assert len(ssm.describe_parameters(ParameterFilters=[{"Key": "Name", "Option": "Equals", "Values": [name]}])["Parameters"]) == 1
+    assert ssm.list_tags_for_resource(ResourceType="Parameter", ResourceId=name)["TagList"] == []
+    ssm.delete_parameter(Name=name)

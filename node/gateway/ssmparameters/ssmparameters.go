@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/paramstore"
+	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
@@ -30,10 +31,10 @@ func Operations() []call.Operation {
 		{
 			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter),
 			Note: "A name alone selects the version that `fleet param label` has labeled `default`, if there is one. " +
-				"Decryption requires `GetSecrets`.",
+				"Decryption requires `GetSecrets`. There is nothing below `/aws/service` or `/aws/reference/secretsmanager`.",
 		},
-		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters)},
-		{Name: "GetParametersByPath", Serve: readParameters(paramstore.Store.GetParametersByPath)},
+		{Name: "GetParameters", Serve: call.Handle(getParameters)},
+		{Name: "GetParametersByPath", Serve: call.Handle(getParametersByPath)},
 		{
 			Name: "GetParameterHistory", Serve: readParameters(getParameterHistory),
 			Note: "All versions show the current `KeyId`, `Tier`, `DataType` and `Policies`.",
@@ -55,10 +56,41 @@ func Operations() []call.Operation {
 // readParameters adapts an operation that the hosts' endpoint also serves.
 func readParameters[Req, Resp any](f func(paramstore.Store, context.Context, *Req) (*Resp, error)) call.Handler {
 	return call.Handle(func(ctx context.Context, c *call.Call, req *Req) (*Resp, error) {
-		return objects.RetryOnConflict(ctx, func() (*Resp, error) {
-			return f(paramstore.Store{Source: parameterSource{c.API}, TagPrefix: shapes.TagPrefix}, ctx, req)
-		})
+		return read(ctx, c, f, req)
 	})
+}
+
+func read[Req, Resp any](
+	ctx context.Context, c *call.Call, f func(paramstore.Store, context.Context, *Req) (*Resp, error), req *Req,
+) (*Resp, error) {
+	return objects.RetryOnConflict(ctx, func() (*Resp, error) {
+		return f(paramstore.Store{Source: parameterSource{c.API}, TagPrefix: shapes.TagPrefix}, ctx, req)
+	})
+}
+
+func getParameters(ctx context.Context, c *call.Call, req *ssm.GetParametersRequest) (*ssm.GetParametersResult, error) {
+	result, err := read(ctx, c, paramstore.Store.GetParameters, req)
+	if err == nil {
+		explainMissing(c, result.InvalidParameters...)
+	}
+	return result, err
+}
+
+func getParametersByPath(ctx context.Context, c *call.Call, req *ssm.GetParametersByPathRequest) (*ssm.GetParametersByPathResult, error) {
+	result, err := read(ctx, c, paramstore.Store.GetParametersByPath, req)
+	if err == nil && len(result.Parameters) == 0 {
+		explainMissing(c, req.Path)
+	}
+	return result, err
+}
+
+// explainMissing warns of names that only AWS has. SSM's response has no place for a reason.
+func explainMissing(c *call.Call, names ...string) {
+	for _, name := range names {
+		if why := paramstore.WhyMissing(name); why != "" {
+			c.Warn(name + ": " + why)
+		}
+	}
 }
 
 // parameterSource is a paramstore.Source that reads from the voters.

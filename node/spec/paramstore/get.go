@@ -21,7 +21,11 @@ const maxNames = 10 // in GetParameters
 
 // NotFound returns the error for a parameter that does not exist.
 func NotFound(name string) error {
-	return awsjson.Errorf("ParameterNotFound", "parameter %s not found", name)
+	err := awsjson.Errorf("ParameterNotFound", "parameter %s not found", name)
+	if why := WhyMissing(name); why != "" {
+		return err.WithHint("%s", why)
+	}
+	return err
 }
 
 // parseOne parses the name of an operation that takes a single one.
