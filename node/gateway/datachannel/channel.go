@@ -62,6 +62,9 @@ const LocalPortForwarding = "LocalPortForwarding"
 type Handshake struct {
 	SessionType string
 	Properties  map[string]string
+
+	// Optional is set for shells and interactive commands, for which the SSM Agent has no handshake.
+	Optional bool `json:"-"`
 }
 
 // Multiplexed reports whether the stream carries smux.
@@ -80,6 +83,7 @@ type Channel struct {
 	state    State
 	deadline *time.Timer // runs while there is no socket
 	accepted bool        // the plugin has answered the handshake
+	typing   bool        // the client has sent a terminal's size or input
 	open     bool        // Open has succeeded
 
 	unacknowledged []message
@@ -170,7 +174,9 @@ func (c *Channel) Open(h Handshake) error {
 		"AgentVersion":           agentVersion,
 		"RequestedClientActions": []any{map[string]any{"ActionType": "SessionType", "ActionParameters": h}},
 	}))
-	if err := c.await(ctx, func() bool { return c.accepted }); err != nil {
+	// The plugin sends nothing before its answer. A client that does has no handshake, as SSM permits
+	// for some types of session. Such a client acknowledges the messages below, but ignores them.
+	if err := c.await(ctx, func() bool { return c.accepted || (c.typing && h.Optional) }); err != nil {
 		return err
 	}
 	c.queue(payloadHandshakeComplete, mustJSON(map[string]any{"HandshakeTimeToComplete": time.Since(began)}))

@@ -52,7 +52,7 @@ func FuzzMessage(f *testing.F) {
 				t.Fatalf("%+v became %+v: %v", m, again, err)
 			}
 		}
-		// Fuzzed payloads fail the digest check, so also send each one with a valid header.
+		// Most fuzzed headers are invalid, so also send each one with a valid header.
 		for _, payloadType := range []uint32{payloadSize, payloadHandshakeResponse, payloadFlag} {
 			newChannel(t).receive(input(0, payloadType, string(b[min(len(b), headerSize):])))
 		}
@@ -61,7 +61,7 @@ func FuzzMessage(f *testing.F) {
 
 func TestDamagedMessagesAreRejected(t *testing.T) {
 	valid := input(1, payloadData, "abc")
-	for name, offset := range map[string]int{"header length": 3, "sequence number": 48, "digest": 80, "payload length": 119, "payload": 120} {
+	for name, offset := range map[string]int{"header length": 3, "sequence number": 48, "payload length": 119} {
 		damaged := bytes.Clone(valid)
 		damaged[offset] ^= 0x80
 		if _, err := parseMessage(damaged); err == nil {
@@ -138,17 +138,61 @@ func TestChannelEndsWithoutClient(t *testing.T) {
 func TestChannelEndsUnlessResumed(t *testing.T) {
 	c := newChannel(t)
 	c.timeout = time.Millisecond // applies from the first disconnection
+	socket := connect(t, c)
+	socket.Close(websocket.StatusNormalClosure, "")
+	if _, err := c.Read(make([]byte, 1)); err == nil || err.Error() != "no client was connected for 1ms" {
+		t.Errorf("Read returned %v", err)
+	}
+}
+
+// The npm library ssm-session sends its digest as text, and the terminal's size instead of an answer to
+// the handshake. As in SSM, that opens a shell, but not a session that needs the handshake.
+func TestClientWithoutHandshake(t *testing.T) {
+	size := input(0, payloadSize, `{"cols":197,"rows":34}`)
+	const digestOffset = 80
+	copy(size[digestOffset:], strings.Repeat("e4", 16))
+
+	for _, optional := range []bool{true, false} {
+		c := newChannel(t)
+		if !optional {
+			c.timeout = 200 * time.Millisecond
+		}
+		socket := connect(t, c)
+		socket.Write(t.Context(), websocket.MessageBinary, size)
+		go acknowledgeOutput(t.Context(), socket)
+
+		err := c.Open(Handshake{Optional: optional})
+
+		if opened := err == nil; opened != optional {
+			t.Errorf("with an optional handshake %v, Open returned %v", optional, err)
+		}
+	}
+}
+
+// connect returns a client's connection to c, after sending the token.
+func connect(t *testing.T, c *Channel) *websocket.Conn {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.Serve(w, r, func(token string) bool { return token == "t" })
 	}))
-	defer server.Close()
+	t.Cleanup(server.Close)
+
 	socket, _, err := websocket.Dial(t.Context(), server.URL, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { socket.CloseNow() })
 	socket.Write(t.Context(), websocket.MessageText, []byte(`{"TokenValue":"t"}`))
-	socket.Close(websocket.StatusNormalClosure, "")
-	if _, err := c.Read(make([]byte, 1)); err == nil || err.Error() != "no client was connected for 1ms" {
-		t.Errorf("Read returned %v", err)
+	return socket
+}
+
+func acknowledgeOutput(ctx context.Context, socket *websocket.Conn) {
+	for {
+		_, b, err := socket.Read(ctx)
+		if err != nil {
+			return
+		}
+		if m, err := parseMessage(b); err == nil && m.typ == typeOutput {
+			socket.Write(ctx, websocket.MessageBinary, m.acknowledgement().marshal())
+		}
 	}
 }

@@ -122,6 +122,9 @@ func (m message) marshal() []byte {
 }
 
 // parseMessage parses untrusted input. The payload refers to b.
+//
+// Like the SSM Agent, it ignores the digest, which some clients send as hexadecimal text. A digest
+// without a key adds nothing to the integrity of the connection.
 func parseMessage(b []byte) (message, error) {
 	var h header
 	if _, err := binary.Decode(b, binary.BigEndian, &h); err != nil || h.Length != headerLength {
@@ -132,8 +135,6 @@ func parseMessage(b []byte) (message, error) {
 	switch {
 	case int64(h.PayloadLength) != int64(len(payload)):
 		return message{}, fmt.Errorf("the message has %d bytes of payload instead of %d", len(payload), h.PayloadLength)
-	case len(payload) > 0 && sha256.Sum256(payload) != h.Digest:
-		return message{}, errors.New("the payload does not match its digest")
 	case h.Sequence < 0:
 		return message{}, errors.New("negative sequence number")
 	}

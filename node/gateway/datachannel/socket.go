@@ -286,8 +286,10 @@ func (c *Channel) awaitRoom() error {
 func (c *Channel) deliver(m message) error {
 	switch m.payloadType {
 	case payloadData:
+		c.typing = true
 		c.input.Write(m.payload)
 	case payloadSize:
+		c.typing = true
 		var size Size
 		if json.Unmarshal(m.payload, &size) != nil {
 			return errors.New("invalid terminal size")

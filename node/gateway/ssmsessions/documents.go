@@ -128,6 +128,7 @@ func planSession(ctx context.Context, c *call.Call, req *model.StartSessionReque
 		SessionInputs: shapes.ValueOr(settings.Inputs, document.SessionInputs{}),
 		document:      name,
 	}
+	plan.Handshake.Optional = sessionType == document.SessionShell || sessionType == document.SessionInteractive
 	if sessionType == document.SessionPort {
 		plan.address = net.JoinHostPort(cmp.Or(settings.Port["host"], "localhost"), settings.Port["portNumber"])
 		plan.RunAs = false
