@@ -159,7 +159,7 @@ type Config struct {
 	Catalog func(ctx context.Context) (*engine.Catalog, error)
 
 	// Runs asks a host for its recent runs of an association.
-	Runs func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
+	Runs func(ctx context.Context, node fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error)
 
 	// Recording writes a session's recording, encrypted to its auditors.
 	Recording func(ctx context.Context, id fleet.CommandID, to io.Writer) error

@@ -20,6 +20,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -48,7 +49,11 @@ func (w *teams) catalog(context.Context) (*engine.Catalog, error) {
 }
 
 // runs answers for every host with one run.
-func (w *teams) runs(context.Context, fleet.NodeID, string) (*rpc.RunsResponse, error) {
+func (w *teams) runs(_ context.Context, _ fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
+	if req.History {
+		at := fleet.InstantOf(epoch.UnixNano())
+		return &rpc.RunsResponse{Runs: []fleet.AssociationRun{{Version: 1, Started: at, Ended: at, Status: fleet.SyncFailed, Reason: "hush-reason"}}}, nil
+	}
 	return &rpc.RunsResponse{Runs: []fleet.AssociationRun{{Version: 1, Status: "Fine\x1b", Reason: strings.Repeat("\n", 9000), Output: "hush-output"}}}, nil
 }
 
@@ -241,6 +246,23 @@ func TestAssociationScope(t *testing.T) {
 	if list, err := compliance.Associations(t.Context(), w.web.client(), ""); len(list) > 0 || err != nil {
 		t.Errorf("compliance without any visible association: %+v, %v", list, err)
 	}
+
+	// Of the hosts that the caller may read, only web1 is online. The caller may not read its output.
+	t.Run("history", func(t *testing.T) {
+		api := w.stateAdmin.client()
+		req := fleet.DescribeAssociationHistoryRequest{Name: "web-state"}
+		var listed, found fleet.DescribeAssociationHistoryResult
+		testcheck.NoError(t, ops.DescribeAssociationHistory.Call(t.Context(), api, req, &listed))
+		if len(listed.Executions) != 1 {
+			t.Fatalf("got the executions %+v, want only that of web1", listed.Executions)
+		}
+
+		req.ExecutionId = listed.Executions[0].ExecutionId
+		testcheck.NoError(t, ops.DescribeAssociationHistory.Call(t.Context(), api, req, &found))
+		if got := found.Executions[0].Results[0]; got.InstanceId != nodeID(web1) || got.Status != fleet.SyncFailed || hushed.MatchString(got.Reason) {
+			t.Errorf("got the result %+v, want the failure of web1 without its reason", got)
+		}
+	})
 
 	t.Run("runs", func(t *testing.T) {
 		req := fleet.DescribeAssociationRunsRequest{Name: "web-state", InstanceId: nodeID(web1)}

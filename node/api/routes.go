@@ -32,6 +32,7 @@ func (s *Server) routes() []route {
 		readRoute(ops.DescribeAssociations, h.associations.DescribeAssociations),
 		readRoute(ops.DescribeAssociationHosts, h.associations.DescribeAssociationHosts),
 		readRoute(ops.DescribeAssociationRuns, h.associations.DescribeAssociationRuns),
+		readRoute(ops.DescribeAssociationHistory, h.associations.DescribeAssociationHistory),
 
 		streamRoute(ops.ListAudit, h.audit.ListAudit),
 		streamRoute(ops.ListPastAccess, h.audit.ListPastAccess),

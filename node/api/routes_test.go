@@ -86,6 +86,9 @@ func readProbes() map[string][]object {
 		"DescribeWindows":          {{}, {"Name": "hush-window"}, {"Name": "web-window"}},
 		"DescribeAssociations":     {{}, {"Name": "hush-state"}},
 		"DescribeAssociationHosts": {{}, {"Name": "hush-state"}, {"Name": "web-state"}, {"InstanceId": host(hushDB)}},
+		"DescribeAssociationHistory": {
+			{"Name": "hush-state"},
+		},
 		"DescribeAssociationRuns": {
 			{"Name": "hush-state", "InstanceId": host(web1)}, {"Name": "web-state", "InstanceId": host(hushDB)}, {"Name": "web-state", "InstanceId": host(web1)},
 		},

@@ -141,6 +141,10 @@ type AssociationView struct {
 	AutomationPaused bool `json:"AutomationPaused,omitempty"` // Problem is set because automation is paused after a restore
 
 	Remedy string `json:"Remedy,omitempty"` // how to fix Problem, if the voters know a command for that
+
+	// These are the starts of the last rollouts, of any version, that had hosts to run on.
+	LastRollout           Instant `json:"LastRollout,omitzero"`
+	LastSuccessfulRollout Instant `json:"LastSuccessfulRollout,omitzero"`
 }
 
 // SyncCounts counts hosts by status.
@@ -226,4 +230,41 @@ type DescribeAssociationRunsRequest struct {
 type DescribeAssociationRunsResult struct {
 	Runs []AssociationRun `json:"Runs"`
 	Next Instant          `json:"Next,omitzero"`
+}
+
+// KeptHostRuns is how many of the runs that it started itself a host remembers, for each association.
+const KeptHostRuns = 100
+
+// DescribeAssociationHistoryRequest asks for the runs of an association that its hosts have started
+// themselves. DescribeExecutions lists the others, which are rollouts.
+type DescribeAssociationHistoryRequest struct {
+	Name        string `json:"Name"`
+	ExecutionId string `json:"ExecutionId,omitempty"` // selects one execution, with its Results
+}
+
+// DescribeAssociationHistoryResult lists executions, newest first.
+type DescribeAssociationHistoryResult struct {
+	Executions []HostExecution `json:"Executions"`
+}
+
+// HostExecution is the runs of all hosts for one time of an association's schedule. A run at any
+// other time, such as the first on a new host, is an execution of its own.
+type HostExecution struct {
+	ExecutionId  string  `json:"ExecutionId"`
+	Scheduled    bool    `json:"Scheduled,omitempty"`
+	Version      uint32  `json:"Version"` // the newest that a host ran
+	FirstStarted Instant `json:"FirstStarted"`
+	LastStarted  Instant `json:"LastStarted"`
+
+	Hosts   SyncCounts            `json:"Hosts"`
+	Results []HostExecutionResult `json:"Results,omitempty"`
+}
+
+// HostExecutionResult is one host's part in a HostExecution.
+type HostExecutionResult struct {
+	InstanceId NodeID     `json:"InstanceId"`
+	Version    uint32     `json:"Version,omitempty"`
+	Started    Instant    `json:"Started,omitzero"` // zero if no run is known
+	Status     SyncStatus `json:"Status"`
+	Reason     string     `json:"Reason,omitempty"`
 }

@@ -1,3 +1,4 @@
+import datetime
 import json
 
 import pytest
@@ -110,12 +111,12 @@ def test_associations_with_a_failed_rollout_and_an_offline_host(admin, ssm, ids,
 
     web = {ids["node02"], ids["node03"]}
     id = create(ssm, AssociationName=unique("breaks"), Targets=WEB)
-    until(lambda: "LastSuccessfulExecutionDate" in describe(ssm, id), "the first rollout")
+    succeeded = until(lambda: describe(ssm, id).get("LastSuccessfulExecutionDate"), "the first rollout")
     ssm.update_association(AssociationId=id, Parameters={"commands": ["exit 3"]}, MaxConcurrency="1", MaxErrors="0")
     until(lambda: targets(id)[0] == "Failed", "the rollout")
     overview = describe(ssm, id)["Overview"]
     assert (overview["Status"], overview["AssociationStatusAggregatedCount"]) == ("Failed", {"Failed": 1, "Pending": 1})
-    assert "LastSuccessfulExecutionDate" not in describe(ssm, id)
+    assert describe(ssm, id).get("LastSuccessfulExecutionDate") == succeeded < describe(ssm, id)["LastExecutionDate"]
     assert targets(id)[1].keys() == web and sorted(targets(id)[1].values()) == ["Failed", "Pending"]
     # SSM's user guide, "Editing and creating a new version of an association", describes no rollback.
     for host in web:
@@ -135,6 +136,38 @@ def test_associations_with_a_failed_rollout_and_an_offline_host(admin, ssm, ids,
         assert [s["Status"] for s in statuses if s["AssociationId"] == id] == ["Pending"]
     finally:
         ssm.deregister_managed_instance(InstanceId=offline)
+
+
+def test_associations_list_the_runs_that_hosts_schedule(ssm, ids, tmp_path):
+    """Two associations without rate control pass their rollouts. One then fails on its schedule."""
+    host, log, marker = ids["node04"], tmp_path / "log", tmp_path / "ran-before"
+    request = {"Targets": [{"Key": "InstanceIds", "Values": [host]}], "ScheduleExpression": "rate(1 minute)"}
+    healthy = create(ssm, f"echo ran >> {log}", **request)
+    failing = create(ssm, f"mkdir {marker} || exit 3", **request)
+
+    def executions(id, status):
+        filters = [{"Key": "Status", "Type": "EQUAL", "Value": status}]
+        return paginate(ssm, "describe_association_executions", "AssociationExecutions", AssociationId=id, Filters=filters)
+
+    until(lambda: log.exists() and log.read_text().count("ran") >= 2, "a scheduled run", 90)
+    until(lambda: describe(ssm, failing)["Overview"]["Status"] == "Failed", "a scheduled failure", 90)
+
+    # The script's own log is the witness for the number of runs.
+    until(lambda: len(executions(healthy, "Success")) == log.read_text().count("ran"), "an execution for each run", 10)
+    scheduled = executions(healthy, "Success")[0]
+    assert describe(ssm, healthy)["LastSuccessfulExecutionDate"] >= scheduled["LastExecutionDate"]
+    just_before = (scheduled["LastExecutionDate"] - datetime.timedelta(milliseconds=10)).isoformat()
+    assert healthy in matching(ssm, LastExecutedAfter=just_before)
+
+    failure, [rollout] = executions(failing, "Failed")[-1], executions(failing, "Success")
+    assert (failure["AssociationVersion"], failure["ResourceCountByStatus"]) == ("1", "{Failed=1}")
+    assert describe(ssm, failing)["LastSuccessfulExecutionDate"] == rollout["LastExecutionDate"]
+    assert describe(ssm, failing)["LastExecutionDate"] >= failure["LastExecutionDate"]
+
+    [target] = paginate(ssm, "describe_association_execution_targets", "AssociationExecutionTargets", AssociationId=failing, ExecutionId=failure["ExecutionId"])
+    assert (target["ResourceId"], target["Status"], target["LastExecutionDate"]) == (host, "Failed", failure["LastExecutionDate"])
+    assert "3" in target["DetailedStatus"]
+    fails("AssociationExecutionDoesNotExist", ssm.describe_association_execution_targets, AssociationId=healthy, ExecutionId=failure["ExecutionId"])
 
 
 def test_associations_update_clears_omitted_fields(admin, ssm):

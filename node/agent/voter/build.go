@@ -215,8 +215,8 @@ func (v *Voter) buildServers() {
 			return v.puller.Pull(ctx, node, true)
 		},
 		Catalog: func(ctx context.Context) (*engine.Catalog, error) { return v.assigner.Catalog(ctx) },
-		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
-			return rpc.MethodRuns.Call(ctx, v.Member.RPC, rpc.Agent(node), &rpc.RunsRequest{Name: name})
+		Runs: func(ctx context.Context, node fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
+			return rpc.MethodRuns.Call(ctx, v.Member.RPC, rpc.Agent(node), req)
 		},
 		Prefetch: func(ctx context.Context, details []fleet.Digest) {
 			v.copies.Prefetch(ctx, v.Member.Raft.Leader(), details)

@@ -22,7 +22,7 @@ type Handlers struct {
 	Control   Control
 	Facts     *inventorydb.Facts // may be nil
 	Catalog   func(ctx context.Context) (*engine.Catalog, error)
-	Runs      func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
+	Runs      func(ctx context.Context, node fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error)
 	FleetTime func() time.Time
 	Cluster   *clusterview.Source
 

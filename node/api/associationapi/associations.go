@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fleet/node/api/apicall"
@@ -18,6 +19,7 @@ import (
 	"fleet/node/command/engine"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
@@ -94,6 +96,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	if rollout := rolloutToShow(v, d.Name); rollout != nil {
 		view.Rollout = new(executionapi.View(e.scope, rollout))
 	}
+	addRolloutTimes(&view, v, d)
 
 	// Hosts apply the active version, so its problem takes precedence over that of the newest one.
 	problem := e.newestProblem(d, view.Pending)
@@ -121,6 +124,33 @@ func rolloutToShow(v state.View, name string) *state.Execution {
 		return nil
 	}
 	return rollout
+}
+
+// addRolloutTimes sets the times of an association's last rollout and of its last successful one.
+func addRolloutTimes(view *fleet.AssociationView, v state.View, d *fleet.Definition) {
+	versions := versionsSinceCreation(d)
+	for _, rollout := range v.ExecutionsOf(d.Type, d.Name) {
+		ofRemoved := len(versions) < len(d.Versions) && rollout.Source < versions[0].Index
+		if ofRemoved || len(rollout.Steps) == 0 {
+			continue
+		}
+
+		started := fleet.InstantOf(rollout.Started)
+		view.LastRollout = max(view.LastRollout, started)
+		if rollout.Status == fleet.ExecutionSuccess {
+			view.LastSuccessfulRollout = max(view.LastSuccessfulRollout, started)
+		}
+	}
+}
+
+// versionsSinceCreation omits the versions of a removed association of the same name.
+func versionsSinceCreation(d *fleet.Definition) []fleet.DefinitionVersion {
+	for i := range slices.Backward(d.Versions) {
+		if d.Versions[i].Removed {
+			return d.Versions[i+1:]
+		}
+	}
+	return d.Versions
 }
 
 // newestProblem returns why the newest version of an association cannot run or, if it is pending,
@@ -231,20 +261,16 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	if req.Name == "" || req.InstanceId == "" {
 		return nil, fleet.Errorf(fleet.Invalid, "Name and InstanceId are required")
 	}
-	found, err := c.Scope.Definitions(fleet.AssociationType, req.Name)
+	d, err := findAssociation(c.Scope, req.Name)
 	if err != nil {
 		return nil, err
-	}
-	if len(found) == 0 {
-		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", req.Name).
-			WithHint("list associations with: fleet state ls")
 	}
 
 	n, err := c.Scope.EnrolledHost(req.InstanceId)
 	if err != nil {
 		return nil, err
 	}
-	if !c.Scope.ReadsRuns(req.Name, found[0].Newest().N, n.ID) {
+	if !c.Scope.ReadsRuns(req.Name, d.Newest().N, n.ID) {
 		return nil, c.Scope.Outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
 	}
 
@@ -259,7 +285,7 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	if why := e.unavailableReason(n.ID); why != "" {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
 	}
-	resp, err := h.Runs(ctx, n.ID, req.Name)
+	resp, err := h.Runs(ctx, n.ID, &rpc.RunsRequest{Name: req.Name})
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, inventorydb.HostText(err.Error()))
 	}
@@ -277,6 +303,19 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 		result.Runs = append(result.Runs, run)
 	}
 	return result, nil
+}
+
+// findAssociation returns a visible association. name must not be empty, which would match all.
+func findAssociation(sc *scope.Scope, name string) (*fleet.Definition, error) {
+	found, err := sc.Definitions(fleet.AssociationType, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", name).
+			WithHint("list associations with: fleet state ls")
+	}
+	return found[0], nil
 }
 
 // sanitizeRun cleans and bounds a run that a host reported, which is untrusted input.

@@ -170,7 +170,7 @@ func (rec *Reconciler) setListLocked(list *association.List) {
 		t, found := known[a.Name]
 		if !found || t.revision != a.Revision {
 			t = timetable{revision: a.Revision, since: now}
-			t.Timetable, t.err = association.TimetableOf(a.Schedule, scheduleOrigin)
+			t.Timetable, t.err = association.TimetableOf(a.Schedule, association.ScheduleOrigin)
 		}
 		rec.timetables[a.Name] = t
 	}

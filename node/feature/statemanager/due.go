@@ -19,17 +19,13 @@ import (
 const (
 	retryAfter = 5 * time.Minute
 
-	// lateAfter is how long after its scheduled time a run counts as missed.
-	lateAfter = 10 * time.Minute
+	lateAfter = association.LateAfter
 
 	// After applying a rollout, a host stops running the previous revision until it learns whether
 	// the rollout passed. suspendOffline limits that wait, measured from the last contact with the
 	// voters.
 	suspendOffline = time.Hour
 )
-
-// scheduleOrigin is earlier than any plausible clock, so that a schedule is valid on all hosts.
-var scheduleOrigin = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timetable is the parsed schedule of an assignment.
 type timetable struct {

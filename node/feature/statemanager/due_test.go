@@ -85,7 +85,7 @@ func TestPlan(t *testing.T) {
 				Assignment: &association.Assignment{Name: "a", Revision: "own", Schedule: association.Schedule{Expression: cmp.Or(test.schedule, hourly)}},
 				host:       testHost, record: &record{Runs: test.runs}, boot: "this", now: noon,
 			}
-			if s.timetable.Timetable, s.timetable.err = association.TimetableOf(s.Schedule, scheduleOrigin); test.change != nil {
+			if s.timetable.Timetable, s.timetable.err = association.TimetableOf(s.Schedule, association.ScheduleOrigin); test.change != nil {
 				test.change(s)
 			}
 			want := noon.Add(test.next)
@@ -101,7 +101,7 @@ func TestPlan(t *testing.T) {
 
 func TestScheduleFarFromTheOrigin(t *testing.T) {
 	for expression, year := range map[string]int{"cron(0 0 1 1 ? 2090)": 2090, "cron(0 0 29 2 ? *)": 2028} {
-		tt, err := association.TimetableOf(association.Schedule{Expression: expression}, scheduleOrigin)
+		tt, err := association.TimetableOf(association.Schedule{Expression: expression}, association.ScheduleOrigin)
 		testcheck.NoError(t, err)
 		if next := tt.Next(testHost, "a", noon); next.Year() != year {
 			t.Errorf("%s is next due at %s", expression, next)

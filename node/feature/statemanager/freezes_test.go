@@ -64,7 +64,7 @@ func TestPlanDuringAFreeze(t *testing.T) {
 				freezes:    association.Freezes{{Name: "audit", From: noon.Add(-h).Unix(), Until: noon.Add(2 * h).Unix()}},
 				host:       testHost, record: &record{Runs: test.runs}, boot: "this", now: noon,
 			}
-			s.timetable.Timetable, s.timetable.err = association.TimetableOf(schedule, scheduleOrigin)
+			s.timetable.Timetable, s.timetable.err = association.TimetableOf(schedule, association.ScheduleOrigin)
 
 			next, unknown := s.plan()
 

@@ -45,7 +45,7 @@ func TestThirtyDaysWithoutVoters(t *testing.T) {
 			files, size = w.stored()
 			return runs, files, size, m.HeapAlloc
 		}
-		time.Sleep(24 * time.Hour)
+		time.Sleep(3 * 24 * time.Hour) // until the history is full
 		_, _, before, heapBefore := measure()
 		time.Sleep(30 * 24 * time.Hour)
 		runs, files, size, heap := measure()

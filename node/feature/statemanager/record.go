@@ -7,6 +7,7 @@ package statemanager
 // rollout's command, and "open" until it has ended.
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -28,6 +29,10 @@ type record struct {
 	Format uint8  `msgpack:"v"`
 	Name   string `msgpack:"n"`
 	Runs   []run  `msgpack:"r"` // oldest first
+
+	// Earlier has the times and results of local runs that were dropped from Runs, oldest first.
+	Earlier []fleet.AssociationRun `msgpack:"e,omitempty"`
+	Began   fleet.Instant          `msgpack:"b,omitempty"` // the start of the first run; 0 if that is unknown
 
 	Lost  *lostRun `msgpack:"l,omitempty"`
 	Drain *drain   `msgpack:"d,omitempty"`
@@ -107,6 +112,9 @@ func (r *record) lastOf(revision string) *run {
 
 // put adds a run, or replaces its open entry. The last run of the assigned revision always stays.
 func (r *record) put(latest run, assignedRevision string) {
+	if len(r.Runs) == 0 && !r.Forgotten {
+		r.Began = latest.Started
+	}
 	r.Lost = nil
 	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == latest.CommandId })
 
@@ -133,12 +141,26 @@ func (r *record) trim(assignedRevision string) {
 		case old.Status != fleet.SyncInSync && notable < keptNotable:
 			kept = append(kept, *old)
 			notable++
+		case !old.Rollout: // the voters have the results of rollouts
+			r.remember(old)
 		}
 	}
 
 	slices.Reverse(kept)
 	r.Runs = kept
 }
+
+// remember adds a run to r.Earlier, from which it drops the oldest if there are too many.
+func (r *record) remember(old *run) {
+	brief := fleet.AssociationRun{Version: old.Version, Started: old.Started, Ended: old.Ended, Status: old.Status}
+	r.Earlier = append(r.Earlier, brief)
+	slices.SortStableFunc(r.Earlier, byStart) // notable runs are dropped later than newer ones
+
+	excess := max(0, len(r.Earlier)-fleet.KeptHostRuns)
+	r.Earlier = slices.Delete(r.Earlier, 0, excess)
+}
+
+func byStart(a, b fleet.AssociationRun) int { return cmp.Compare(a.Started, b.Started) }
 
 // accumulate carries the cumulative fields over from the revision's previous run, which may be
 // nil. undoes means that this run reverted another revision's changes, which does not count as

@@ -54,6 +54,39 @@ func TestHistoryIsBounded(t *testing.T) {
 	}
 }
 
+// A host runs an association every minute for five hours, and fails in every seventh run. Its
+// history has no gap among the newest runs, although it keeps the details of only a few.
+func TestHistoryHasTheNewestRuns(t *testing.T) {
+	const total = 300
+	runAt := func(minute int) run {
+		status := fleet.SyncInSync
+		if minute%7 == 0 {
+			status = fleet.SyncFailed
+		}
+		r := ended("own", time.Duration(minute)*time.Minute, status)
+		r.Output = "output"
+		return r
+	}
+	r := &record{}
+	for minute := range total {
+		r.put(runAt(minute), "own")
+	}
+
+	history := (&Reconciler{records: map[string]*record{"a": r}}).History("a")
+
+	if limit := fleet.KeptHostRuns + keptRuns + keptNotable; len(history.Runs) < fleet.KeptHostRuns || len(history.Runs) > limit {
+		t.Fatalf("the history has %d runs, want %d to %d", len(history.Runs), fleet.KeptHostRuns, limit)
+	}
+	for age, got := range history.Runs[:fleet.KeptHostRuns] {
+		if want := runAt(total - 1 - age); got.Started != want.Started || got.Status != want.Status || got.Output != "" {
+			t.Errorf("run %d from the end is %+v, want %s at %v without output", age, got, want.Status, want.Started)
+		}
+	}
+	if want := runAt(0).Started; history.Began != want {
+		t.Errorf("the history began at %v, want the first run's start, %v", history.Began, want)
+	}
+}
+
 func sampleRecord() *record {
 	r := ended("revision", 0, fleet.SyncCorrected)
 	r.Rollout, r.Version, r.Reason, r.Changes, r.Output = true, 2, "reason", []string{"change"}, "output"

@@ -137,3 +137,23 @@ func (rec *Reconciler) Runs(name string) *rpc.RunsResponse {
 	}
 	return resp
 }
+
+// History returns all runs of an association that the host remembers, without their changes and output.
+func (rec *Reconciler) History(name string) *rpc.RunsResponse {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+
+	r := rec.records[name]
+	if r == nil {
+		return &rpc.RunsResponse{}
+	}
+
+	runs := slices.Clone(r.Earlier)
+	for _, kept := range r.Runs {
+		kept.Changes, kept.Output = nil, ""
+		runs = append(runs, kept.AssociationRun)
+	}
+	slices.SortStableFunc(runs, byStart)
+	slices.Reverse(runs)
+	return &rpc.RunsResponse{Runs: runs, Began: r.Began}
+}

@@ -215,6 +215,9 @@ func (rec *Reconciler) Answer(s *rpc.Server) {
 	})
 	rpc.MethodDrainState.Handle(s, rpc.IgnorePeer(rec.drainState))
 	rpc.MethodRuns.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.RunsRequest) (*rpc.RunsResponse, error) {
+		if req.History {
+			return rec.History(req.Name), nil
+		}
 		return rec.Runs(req.Name), nil
 	})
 }

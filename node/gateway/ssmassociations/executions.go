@@ -1,8 +1,8 @@
 package ssmassociations
 
-// SSM's executions of an association are its rollouts. A rollout applies one version of the
-// association in steps, such as the canary hosts and then the others. Each step sends a command, and
-// each host's result of that command is what SSM calls an execution target.
+// SSM's executions of an association are its rollouts, and the runs that hosts start (hostruns.go). A
+// rollout applies one version of the association in steps, such as the canary hosts and then the others.
+// Each step sends a command, and each host's result of that command is what SSM calls an execution target.
 
 import (
 	"cmp"
@@ -151,13 +151,17 @@ func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
 		e.AssociationVersion = fmt.Sprint(r.Version)
 	}
 
-	counts := rolloutCounts(r)
+	e.ResourceCountByStatus = formatCounts(rolloutCounts(r))
+	return e
+}
+
+// formatCounts returns counts in SSM's form, such as "{Failed=1, Success=2}".
+func formatCounts(counts map[string]int) string {
 	var pairs []string
 	for _, status := range slices.Sorted(maps.Keys(counts)) {
 		pairs = append(pairs, fmt.Sprintf("%s=%d", status, counts[status]))
 	}
-	e.ResourceCountByStatus = "{" + strings.Join(pairs, ", ") + "}"
-	return e
+	return "{" + strings.Join(pairs, ", ") + "}"
 }
 
 func parseFilterTime(key, value string) (ssm.Time, error) {
@@ -175,6 +179,14 @@ func describeAssociationExecutions(
 	all := operator.Map(rollouts, func(r fleet.ExecutionView) model.AssociationExecution {
 		return executionOf(req.AssociationId, &r)
 	})
+
+	startedByHosts, err := call.CacheAcrossPages(c, hostRunsSurvey, func() ([]model.AssociationExecution, error) {
+		return listHostExecutions(ctx, c, req.AssociationId)
+	})
+	if err != nil {
+		return nil, err
+	}
+	all = append(all, startedByHosts...)
 
 	for _, f := range req.Filters {
 		matches, err := executionMatcher(f)

@@ -29,11 +29,11 @@ func describeAssociationTargets(
 	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest,
 ) (*model.DescribeAssociationExecutionTargetsResult, error) {
 	rollouts, err := listRollouts(ctx, c, req.AssociationId, req.ExecutionId)
-	if err != nil {
+	if err != nil && awserr.CodeOf(err) != noExecution {
 		return nil, err
 	}
 	if len(rollouts) == 0 {
-		return nil, awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
+		return describeHostTargets(ctx, c, req)
 	}
 	rollout := &rollouts[0]
 	if len(rollout.Steps) > 0 && rollout.Steps[0].Runbook != "" {

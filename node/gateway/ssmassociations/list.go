@@ -16,6 +16,7 @@ import (
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/targeting"
+	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/spec/association"
 	"fleet/node/ssm"
@@ -78,7 +79,7 @@ func listAssociationVersions(
 
 // describeAll returns the description of each association, with its results. It reads the
 // definitions and their states concurrently.
-func describeAll(ctx context.Context, c *call.Call) ([]*model.AssociationDescription, error) {
+func describeAll(ctx context.Context, c *call.Call) ([]described, error) {
 	var states []fleet.AssociationView
 	statesRead := make(chan error, 1)
 	go func() {
@@ -98,11 +99,13 @@ func describeAll(ctx context.Context, c *call.Call) ([]*model.AssociationDescrip
 	for _, state := range states {
 		byID[association.ID(state.Name)] = state
 	}
+	var joined []described
 	for _, d := range all {
 		state := byID[d.AssociationId] // zero if the association was created or deleted between the two reads
 		addResults(d, &state, c.API.Time())
+		joined = append(joined, described{d, &state})
 	}
-	return all, nil
+	return joined, nil
 }
 
 func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociationsRequest) (*model.ListAssociationsResult, error) {
@@ -111,18 +114,34 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 		return nil, err
 	}
 
+	// Dates are costly, so only the page gets them, unless a filter needs them.
+	filtersByDate := slices.ContainsFunc(req.AssociationFilterList, func(f model.AssociationFilter) bool {
+		return f.Key == "LastExecutedBefore" || f.Key == "LastExecutedAfter"
+	})
+	if filtersByDate {
+		addHostDates(ctx, c, all)
+	}
+
 	for _, f := range req.AssociationFilterList {
 		matches, err := associationFilter(ctx, c, f)
 		if err != nil {
 			return nil, err
 		}
-		all = slices.DeleteFunc(all, func(d *model.AssociationDescription) bool { return !matches(d) })
+		all = slices.DeleteFunc(all, func(d described) bool { return !matches(d.AssociationDescription) })
 	}
 
-	sortKey := func(d **model.AssociationDescription) string { return (*d).AssociationId }
-	page, next, err := listing.Page(c, all, sortKey)
-	listed := shapes.Convert[[]model.Association](page)
-	return &model.ListAssociationsResult{Associations: listed, NextToken: next}, err
+	page, next, err := listing.Page(c, all, func(d *described) string { return d.AssociationId })
+	if err != nil {
+		return nil, err
+	}
+	if !filtersByDate {
+		addHostDates(ctx, c, page)
+	}
+
+	listed := operator.Map(page, func(d described) model.Association {
+		return shapes.Convert[model.Association](d.AssociationDescription)
+	})
+	return &model.ListAssociationsResult{Associations: listed, NextToken: next}, nil
 }
 
 // associationFilter returns a function that reports whether an association matches f.

@@ -42,11 +42,11 @@ func Operations() []call.Operation {
 		{
 			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation),
 			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. " +
-				"Execution dates are those of the last rollout.",
+				"See [execution dates](aws-compatibility.md#association-history).",
 		},
 		{
 			Name: "ListAssociations", Serve: call.Handle(listAssociations),
-			Note: "`LastExecutionDate` and its filters refer to the last rollout, not to runs that hosts start.",
+			Note: "See [execution dates](aws-compatibility.md#association-history).",
 		},
 		{
 			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions),
@@ -59,12 +59,11 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions),
-			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`, and scheduled runs with rate control or a runbook. " +
-				"Hosts record other scheduled runs themselves: see `fleet state history NAME HOST`.",
+			Note: "Lists rollouts and [scheduled runs](aws-compatibility.md#association-history).",
 		},
 		{
 			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),
-			Note: "`OutputSourceId` is a command ID. Hosts that a failed canary held back are not listed.",
+			Note: "`OutputSourceId` is a command ID, and absent for a run that the host started. Hosts that a failed canary held back are not listed.",
 		},
 
 		{
@@ -267,6 +266,7 @@ func describeAssociation(
 			return nil, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
 		}
 		addResults(d, state, c.API.Time())
+		addHostDates(ctx, c, []described{{d, state}})
 	}
 	return &model.DescribeAssociationResult{AssociationDescription: d}, nil
 }

@@ -64,13 +64,18 @@ func rolloutCounts(r *fleet.ExecutionView) map[string]int {
 
 // addResults completes the description of the newest version.
 func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now time.Time) {
+	d.LastExecutionDate = shapes.TimeOf(v.LastRollout)
+	d.LastSuccessfulExecutionDate = shapes.TimeOf(v.LastSuccessfulRollout)
+
 	if fmt.Sprint(v.Version) != d.AssociationVersion { // the association was updated between reading d and v
 		d.Overview = &model.AssociationOverview{Status: Pending}
 		return
 	}
 
 	d.Overview = associationOverview(v, now)
-	if r := v.Rollout; r != nil && len(r.Steps) > 0 {
+
+	// Voters up to 0.5.0 omit the times above.
+	if r := v.Rollout; v.LastRollout == 0 && r != nil && len(r.Steps) > 0 {
 		d.LastExecutionDate = shapes.TimeOf(r.Started)
 		if r.Status == fleet.ExecutionSuccess {
 			d.LastSuccessfulExecutionDate = d.LastExecutionDate
@@ -83,7 +88,7 @@ func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now t
 func associationOverview(v *fleet.AssociationView, now time.Time) *model.AssociationOverview {
 	hosts := v.Hosts
 	rollout := v.Rollout // the current or latest one; may be nil
-	succeeded := hosts.InSync + hosts.Corrected + hosts.Drifted
+	succeeded := succeededHosts(hosts)
 
 	// Each case changes only what differs from these defaults.
 	status := Pending

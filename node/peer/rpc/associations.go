@@ -27,12 +27,17 @@ type JobsResponse struct {
 // RunsRequest asks a host for its recent runs of an association.
 type RunsRequest struct {
 	Name string `msgpack:"n"`
+
+	// History asks for more runs, but without their changes and output. Hosts up to 0.5.0 ignore it.
+	History bool `msgpack:"h,omitempty"`
 }
 
 // RunsResponse lists the runs, newest first. All text in it is untrusted.
 type RunsResponse struct {
 	Runs []fleet.AssociationRun `msgpack:"r"`
 	Next int64                  `msgpack:"n,omitempty"` // time of the next run, by the host's clock; 0 for none
+
+	Began fleet.Instant `msgpack:"b,omitempty"` // when the host first ran the association; 0 if that is unknown
 }
 
 // MaxOnceRuns is the size limit of a host's run receipts: two for each association.

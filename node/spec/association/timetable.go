@@ -13,6 +13,12 @@ import (
 // MaxSpread is the maximum per-host jitter added to a cron() time.
 const MaxSpread = 5 * time.Minute
 
+// LateAfter is how long after its scheduled time a run counts as missed.
+const LateAfter = 10 * time.Minute
+
+// ScheduleOrigin is earlier than any plausible clock, so that a schedule is valid on all hosts.
+var ScheduleOrigin = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // Schedule is when hosts run an association.
 type Schedule struct {
 	Expression string `msgpack:"e"`
@@ -114,4 +120,24 @@ func (tt *Timetable) Next(host fleet.NodeID, name string, t time.Time) time.Time
 		at = next
 	}
 	return time.Time{}
+}
+
+// Occasion returns the time of the schedule, without the host's jitter, for which the host started a
+// run at t. It is zero if no run was due then. For rate(), it is the start of the period.
+func (tt *Timetable) Occasion(host fleet.NodeID, name string, t time.Time) (occasion time.Time) {
+	if tt.rate > 0 {
+		phase := Share(host, name, tt.rate)
+		periodStart := t.Add(-phase).Truncate(tt.rate)
+		if t.Sub(periodStart.Add(phase)) > LateAfter {
+			return time.Time{}
+		}
+		return periodStart
+	}
+
+	at := tt.calendar.Next(t.Add(-LateAfter - MaxSpread))
+	for !at.IsZero() && !at.After(t) {
+		occasion = at
+		at = tt.calendar.Next(at)
+	}
+	return occasion
 }

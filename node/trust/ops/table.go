@@ -73,6 +73,8 @@ var (
 	DescribeAssociationHosts = Op[fleet.DescribeAssociationHostsRequest, fleet.DescribeAssociationHostsResult]{add("DescribeAssociationHosts", Read, "DescribeDefinitions", reads)}
 	DescribeAssociationRuns  = Op[fleet.DescribeAssociationRunsRequest, fleet.DescribeAssociationRunsResult]{add("DescribeAssociationRuns", Read, "GetCommandOutput", probes)}
 
+	DescribeAssociationHistory = Op[fleet.DescribeAssociationHistoryRequest, fleet.DescribeAssociationHistoryResult]{add("DescribeAssociationHistory", Read, "DescribeDefinitions", probes)}
+
 	// Runs, commands and their output.
 	DescribeExecutions     = Op[fleet.DescribeExecutionsRequest, fleet.DescribeExecutionsResult]{add("DescribeExecutions", Read, "ListCommands", reads)}
 	DescribePatchRuns      = Op[fleet.DescribePatchRunsRequest, fleet.DescribePatchRunsResult]{add("DescribePatchRuns", Read, "ListCommands", reads)}
