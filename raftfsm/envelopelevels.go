@@ -120,6 +120,8 @@ func requestLevel(row *state.Request) uint32 {
 
 func executionLevel(row *state.Execution) uint32 {
 	switch {
+	case row.Tolerated:
+		return entry.TrustLevel
 	case row.LeftOut != nil:
 		return entry.CoverageLevel
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }):

@@ -91,6 +91,9 @@ type ExecutionView struct {
 	Status ExecutionStatus `json:"Status"`
 	Reason string          `json:"Reason,omitempty"`
 
+	// Tolerated is set if Status is Incomplete only for reasons that SSM accepts in a success.
+	Tolerated bool `json:"Tolerated,omitempty"`
+
 	// Hosts counts each host once, by its worst outcome so far. The lists have host names,
 	// at most MaxListedHosts each, and omit hosts that the caller may not read.
 	Hosts      HostCounts `json:"Hosts"`
@@ -121,6 +124,14 @@ type ExecutionView struct {
 	Seconds int64  `json:"Seconds,omitempty"` // how long Lease lasts after the approval
 
 	Approval *ApprovalView `json:"Approval,omitempty"`
+}
+
+// LenientStatus is Status, except that it is Success if everything that went wrong was tolerated.
+func (v *ExecutionView) LenientStatus() ExecutionStatus {
+	if v.Tolerated {
+		return ExecutionSuccess
+	}
+	return v.Status
 }
 
 // StepView is a step as the API shows it.

@@ -19,7 +19,7 @@ const (
 	ExecutionInProgress ExecutionStatus = "InProgress"
 	ExecutionWaiting    ExecutionStatus = "Waiting" // waiting for an approval or a lock, or to be resumed
 	ExecutionSuccess    ExecutionStatus = "Success"
-	ExecutionIncomplete ExecutionStatus = "Incomplete" // no host failed, but some were offline, had to be left out, or had an incomplete snapshot
+	ExecutionIncomplete ExecutionStatus = "Incomplete" // nothing made it fail, but not every host did all of its work
 	ExecutionCutOff     ExecutionStatus = "TimedOut"   // no host failed, but the cutoff left some work undone
 	ExecutionFailed     ExecutionStatus = "Failed"
 	ExecutionCancelled  ExecutionStatus = "Cancelled"
@@ -67,7 +67,14 @@ type Execution struct {
 	Approved *Approved `msgpack:"ap,omitempty"`
 
 	LeftOut *LeftOut `msgpack:"lo,omitempty"` // from feature level 6
+
+	// Tolerated is set, from feature level 8, if the status is Incomplete only for reasons that SSM
+	// accepts in a success, such as a failure within MaxErrors.
+	Tolerated bool `msgpack:"to,omitempty"`
 }
+
+// Passed reports whether an execution counts as a success for the step that started it.
+func (e *Execution) Passed() bool { return e.Status == ExecutionSuccess || e.Tolerated }
 
 // Personal reports whether an execution runs with the permissions of the operator who started
 // it, rather than an owner's.

@@ -29,7 +29,9 @@ const (
 	HostForgot        ReasonCode = "HostForgot" // its journal does not reach back to the command
 	HostTooOld        ReasonCode = "HostTooOld"
 	StepsSkipped      ReasonCode = "StepsSkipped"
-	OtherPlatform     ReasonCode = "OtherPlatform" // steps were skipped because of the host's operating system
+	OtherPlatform     ReasonCode = "OtherPlatform"   // steps were skipped because of the host's operating system
+	NoStepRan         ReasonCode = "NoStepRan"       // preconditions or the operating system ruled out every step
+	StepUnsupported   ReasonCode = "StepUnsupported" // some steps ran, but another that was meant for the host cannot run there
 	OutputCut         ReasonCode = "OutputCut"
 	OutputLost        ReasonCode = "OutputLost"
 	RunFrozen         ReasonCode = "RunFrozen"
@@ -48,12 +50,14 @@ const (
 type matcher func(text string) bool
 
 var reasonForms = map[ReasonCode]matcher{
-	// Replicated code uses these five, so changing one requires a feature level.
+	// Replicated code uses these seven, so changing one requires a feature level.
 	HostOffline:      matchExact(ReasonOffline),
 	HostNotReached:   matchExact(ReasonNotDelivered),
 	HostNotAttempted: matchExact(ReasonNotAttempted),
 	HostDeclined:     matchPrefix(ReasonNotTaken),
 	HostSilent:       matchExact(ReasonNotReported, ReasonSilentReleased, ReasonSilentBegun),
+	NoStepRan:        isWholeSkip,
+	StepUnsupported:  isPartialSkip,
 
 	HostRemoved:       matchExact(ReasonRemoved, ReasonReplaced),
 	HostRemovedBefore: matchExact(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
@@ -202,14 +206,31 @@ func isUnmatched(clause string) bool {
 	return strings.HasPrefix(clause, "--only ") && strings.HasSuffix(clause, ReasonUnmatched)
 }
 
-// reasonPlatformPrecondition is followed by the platform that a skipped step requires, and "]".
-const reasonPlatformPrecondition = ReasonSkipped + `unsatisfied preconditions: "StringEquals": [platformType, `
+const (
+	reasonPrecondition = ReasonSkipped + "unsatisfied preconditions: "
+
+	// reasonPlatformPrecondition is followed by the platform that a skipped step requires, and "]".
+	reasonPlatformPrecondition = reasonPrecondition + `"StringEquals": [platformType, `
+)
 
 // isPlatformSkip matches the reason of a step that requires another operating system, either in its
 // precondition or because of its action.
 func isPlatformSkip(clause string) bool {
-	if strings.HasPrefix(clause, reasonPlatformPrecondition) {
-		return true
-	}
+	return strings.HasPrefix(clause, reasonPlatformPrecondition) || isUnsupportedSkip(clause)
+}
+
+func isUnsupportedSkip(clause string) bool {
 	return strings.HasPrefix(clause, ReasonSkipped) && strings.Contains(clause, " is not supported on ")
+}
+
+// isWholeSkip matches the reason of a document in which no step ran. With only one step, that is the
+// step's own reason. ReasonSkipped alone is not enough, because it also precedes the names of the steps
+// that were skipped while others ran.
+func isWholeSkip(reason string) bool {
+	onlyClause := !strings.Contains(reason, "; ")
+	return matchPrefix(ReasonNoStepRan, reasonPrecondition)(reason) || (onlyClause && isUnsupportedSkip(reason))
+}
+
+func isPartialSkip(reason string) bool {
+	return !isWholeSkip(reason) && slices.ContainsFunc(strings.Split(reason, "; "), isUnsupportedSkip)
 }

@@ -36,6 +36,9 @@ const (
 // ReasonSkipped is the prefix of the reason for a success in which the steps were skipped.
 const ReasonSkipped = "skipped: "
 
+// ReasonNoStepRan is the prefix of the reason for a success in which all of several steps were skipped.
+const ReasonNoStepRan = "no step was run here"
+
 // Reasons for Undeliverable targets whose hosts left the fleet or were removed.
 const (
 	ReasonRemovedBefore  = "the host was removed from the fleet before it was known to have begun the command"

@@ -172,6 +172,23 @@ def test_command_steps_show_outputs_that_the_runbook_does_not_use(ssm, ids, runb
     ]
 
 
+def test_tolerated_failures_keep_the_statuses_of_ssm(admin, ssm, ids, runbook):
+    """fleet calls a window and its runbook Incomplete if a step failed. In SSM, onFailure: Continue makes both succeed."""
+    name, window = runbook(shell("fail", "exit 3", onFailure="Continue"), parameters=HOST), unique("tolerant")
+    admin.run(f"fleet window put {window} --duration 1h --runbook {name} --param InstanceId={ids['node02']}")
+
+    run = json.loads(admin.run(f"fleet window run {window} -o json || test $? = 2"))
+    admin.run(f"fleet window rm {window}")
+
+    assert run["Status"] == "Incomplete"
+    described = ssm.get_maintenance_window_execution(WindowExecutionId=run["ExecutionId"])
+    assert described["Status"] == "SUCCESS" and described["StatusDetails"].startswith("Incomplete: 1 failed")
+    [invocation] = ssm.describe_maintenance_window_execution_task_invocations(
+        WindowExecutionId=run["ExecutionId"], TaskId=described["TaskIds"][0])["WindowExecutionTaskInvocationIdentities"]
+    assert invocation["Status"] == "SUCCESS"
+    assert "FailureMessage" not in reach(ssm, invocation["ExecutionId"], "Success")
+
+
 def test_rate_control(ssm, ids, runbook):
     name, web = runbook(shell("run", "true"), parameters=HOST), sorted([ids["node02"], ids["node03"]])
     control = {"TargetParameterName": "InstanceId", "Targets": WEB, "MaxConcurrency": "2", "MaxErrors": "1"}

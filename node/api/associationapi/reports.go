@@ -35,7 +35,7 @@ func (e *evidence) reports(ctx context.Context, name string) (map[fleet.NodeID]i
 			Since:    fleet.InstantOf(run.Ended),
 			Captured: fleet.InstantOf(run.Ended),
 		}
-		if run.Status != fleet.ExecutionSuccess {
+		if !run.Passed() {
 			// The run's own reason can quote values that the caller may not read.
 			report.Status = fleet.SyncFailed
 			report.Reason = fmt.Sprintf("run %.8s of the runbook did not succeed", run.ID)

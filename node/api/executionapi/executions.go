@@ -124,6 +124,7 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		Ended:       fleet.InstantOf(e.Ended),
 		Status:      e.Status,
 		Reason:      e.Reason,
+		Tolerated:   e.Tolerated,
 		Hosts:       hosts.Counts,
 		Failed:      sc.VisibleNames(hosts.Failed),
 		Offline:     sc.VisibleNames(hosts.Offline),

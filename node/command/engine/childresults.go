@@ -24,7 +24,7 @@ func CountChildren(v state.View, e *fleet.Execution, i int) (n fleet.HostCounts,
 		switch {
 		case child.Open():
 			n.Running++
-		case child.Status == fleet.ExecutionSuccess:
+		case child.Passed():
 			n.Succeeded++
 		default:
 			n.Failed++
@@ -103,6 +103,9 @@ func (r *run) pollChildren(i int, stopped, late bool) {
 	}
 	step := &r.e.Steps[i]
 	status, reason := r.childrenStatus(step, childErr, stopped, late)
+	if status == fleet.ExecutionSuccess && reason == nil {
+		reason = r.childShortfall(i)
+	}
 
 	if !r.e.Halted {
 		problem := r.keepResults(r.book.Step(step.Task), r.childResult(i, status))
@@ -174,8 +177,7 @@ func OutputNames(v state.View, e *fleet.Execution) []string {
 // addRun adds the hosts of an execution's commands and child runs. Only the last attempt of a step counts.
 func (o outcomes) addRun(v state.View, e *fleet.Execution) {
 	for i := range e.Steps {
-		retried := i+1 < len(e.Steps) && e.Steps[i+1].Attempt > 0
-		if retried {
+		if wasRetried(e, i) {
 			continue
 		}
 		o.addChildren(v, e, i)
@@ -198,6 +200,11 @@ func (o outcomes) addRun(v state.View, e *fleet.Execution) {
 	}
 }
 
+// wasRetried reports whether another attempt follows step i.
+func wasRetried(e *fleet.Execution, i int) bool {
+	return i+1 < len(e.Steps) && e.Steps[i+1].Attempt > 0
+}
+
 func (o outcomes) addChildren(v state.View, e *fleet.Execution, i int) {
 	for child := range childrenOf(v, e, i) {
 		o.addRun(v, &child.Execution)
@@ -205,7 +212,7 @@ func (o outcomes) addChildren(v state.View, e *fleet.Execution, i int) {
 		// A target host gets the result of its child run, even if no command failed or ran on it.
 		target := fleet.NodeID(child.Run.Target)
 		if v.Node(target) != nil && !slices.Contains(child.Hosts.Offline, target) {
-			if child.Status == fleet.ExecutionSuccess {
+			if child.Passed() {
 				o.set(target, succeeded)
 			} else {
 				o.set(target, failed)

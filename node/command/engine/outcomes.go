@@ -72,7 +72,9 @@ func doubtfulKey(step int, target uint32) uint32 {
 // That function computed the step's counts, so if they include every success, all signatures were valid.
 // For a large window, verifying them again would take longer than the leader waits for this voter.
 func (r *run) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
-	verified := !c.Open() && r.e.Steps[i].Counts.Succeeded == c.Count(fleet.Success)
+	step := &r.e.Steps[i]
+	allCounted := step.Counts.Succeeded == c.Count(fleet.Success)
+	verified := !c.Open() && (allCounted || endedWithoutFailure(step)) // the counts omit hosts that skipped every step
 	if !verified || r.Features() < entry.RoundLevel {
 		r.addVerifiedOutcomes(o, i, c)
 		return

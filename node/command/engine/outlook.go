@@ -34,6 +34,9 @@ type Part struct {
 	Secrets  []string  // that its hosts must be able to read
 	Packages []Package // that it installs or uninstalls
 
+	// Rejoined are the hosts that it no longer selects, because they have joined again under their names.
+	Rejoined []*fleet.Node
+
 	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older
 	// release would run for real.
 	UnsafeCheck bool
@@ -208,6 +211,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 	// A runbook task has hosts of its own only if it passes each one to the runbook.
 	if task.Runbook == "" || task.TargetParameter != "" {
 		part.Reach = r.reach(o.of, window.TargetsOf(r.window, task), need)
+		part.Rejoined = rejoinedHosts(r.View, window.TargetsOf(r.window, task))
 		o.parts = append(o.parts, part)
 	}
 }

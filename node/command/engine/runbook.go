@@ -306,4 +306,5 @@ func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 	r.e.Hosts = hosts.sum()
 	r.goTo(nil)
 	r.setFinalStatus(r.withLeftOut(status, reason))
+	r.reportShortfalls(hosts)
 }

@@ -136,6 +136,7 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 	}
 	step.Counts = counts
 	r.endStep(i, status, err)
+	r.noteSkippedHosts(step, c)
 }
 
 // evaluateCommand verifies the hosts' results for the command of step i, and returns how the step

@@ -210,23 +210,25 @@ var severity = []fleet.ExecutionStatus{
 
 // finish ends an execution with the given status, whatever the results of its steps.
 func (r *run) finish(status fleet.ExecutionStatus, reason string) {
-	r.completeTaskRecord()
+	hosts := r.completeTaskRecord()
 	r.setFinalStatus(r.withLeftOut(status, reason))
+	r.reportShortfalls(hosts)
 }
 
 // finishWithWorstStep ends an execution with the worst status of its steps.
 func (r *run) finishWithWorstStep() {
-	r.completeTaskRecord()
+	hosts := r.completeTaskRecord()
 	worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
 		return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
 	})
 	reason := r.reasonForStatus(worst.Status)
 	r.setFinalStatus(r.withLeftOut(worst.Status, reason))
+	r.reportShortfalls(hosts)
 }
 
-// completeTaskRecord stores the outcome of each host, and adds a step for each task that did not
-// start or continue.
-func (r *run) completeTaskRecord() {
+// completeTaskRecord stores and returns the outcome of each host, and adds a step for each task that
+// did not start or continue.
+func (r *run) completeTaskRecord() outcomes {
 	hosts := outcomes{}
 	for i := range r.e.Steps {
 		if c := r.Command(r.e.Steps[i].Command); c != nil {
@@ -247,6 +249,7 @@ func (r *run) completeTaskRecord() {
 		}
 	}
 	r.e.Hosts = hosts.sum()
+	return hosts
 }
 
 // markNotStarted adds the hosts that a task selects, but that none of its steps included.

@@ -58,6 +58,9 @@ func (r *run) settleRunbookTask(i int, mode settleMode) {
 	switch {
 	case err == nil:
 		step.Status = fleet.ExecutionSuccess
+		if shortfall := r.childShortfall(i); shortfall != nil {
+			step.Reason = truncateReason(shortfall.Error())
+		}
 	case r.StoppedBy(r.e.ID) != "":
 		step.Status = fleet.ExecutionCancelled
 	case r.in.Time >= r.e.StartBy && (step.Cancelled || step.Counts.Failed == 0):
@@ -120,6 +123,7 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 
 	step.Counts.NotStarted += step.Withheld
 	r.noteIncompletePatching(step)
+	r.noteSkippedHosts(step, c)
 	if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
 		step.Reason = "a canary did not succeed, so the other hosts were not started"
 	}

@@ -44,10 +44,10 @@ func overallSkip(outcomes []Outcome) Outcome {
 	}
 	for _, o := range outcomes {
 		if o.skippedForPlatform() {
-			return skipped("no step was run here; %s", o.Reason)
+			return skipped("%s; %s", fleet.ReasonNoStepRan, o.Reason)
 		}
 	}
-	return skipped("no step was run here")
+	return skipped(fleet.ReasonNoStepRan)
 }
 
 // describeUnsupportedStep returns a suffix for the reason of a document that ran in part, or "". It

@@ -49,6 +49,7 @@ type Work struct {
 	Until   int64        // when it or its owner expires; 0 for never
 
 	leftOut   map[engine.Standing][]*fleet.Node
+	rejoined  []*fleet.Node            // hosts that it named, and that have joined again with another ID
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	defaults  map[string]string        // by package, the default version that an association installs
 	patching  uint32                   // the newest version of an association, while it installs patches
@@ -171,6 +172,7 @@ func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 	}
 	s.checkPackages(w)
 	s.recordLeftOutHosts(w)
+	w.recordRejoinedHosts()
 	s.warnOfUnmatchedParts(w)
 }
 
@@ -185,6 +187,16 @@ func (s *Survey) recordLeftOutHosts(w *Work) {
 	for _, n := range s.nodes {
 		if standing := w.Parts.Reach(n); isOutsideRoles(standing) {
 			w.leftOut[standing] = append(w.leftOut[standing], n)
+		}
+	}
+}
+
+func (w *Work) recordRejoinedHosts() {
+	for _, p := range w.Parts {
+		for _, n := range p.Rejoined {
+			if !slices.Contains(w.rejoined, n) {
+				w.rejoined = append(w.rejoined, n)
+			}
 		}
 	}
 }

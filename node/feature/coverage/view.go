@@ -55,6 +55,9 @@ func OutsideRoles(owner fleet.OperatorName) string {
 	return "outside the roles of its owner " + string(owner)
 }
 
+// rejoinedReason is why work that names a host no longer selects it.
+const rejoinedReason = "joined again as a new host"
+
 // outsideRolesReason is OutsideRoles, with a hint if all hosts are voters.
 func (s *Survey) outsideRolesReason(w *Work, hosts []*fleet.Node) string {
 	for _, n := range hosts {
@@ -76,6 +79,11 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 		names := sees.describe(hosts, maxNames)
 		reason := s.outsideRolesReason(w, hosts)
 		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, names, reason))
+	}
+	if w.rejoined != nil {
+		dropped := warning.HostsDropped.With(w.Noun, w.Name, sees.describe(w.rejoined, maxNames), rejoinedReason)
+		dropped.Remedy = fmt.Sprintf("store %s %s again, so that it selects the new host", w.Noun, w.Name)
+		all = append(all, dropped)
 	}
 	if hosts := w.leftOut[engine.LeftOut]; hosts != nil {
 		names := sees.describe(hosts, maxNames)
@@ -135,6 +143,8 @@ func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) str
 		switch standing := w.Parts.Reach(n); {
 		case isOutsideRoles(standing) && w.Stopped == "":
 			reason = OutsideRoles(w.Owner) // includes hidden hosts, which describe only counts
+		case slices.Contains(w.rejoined, n):
+			reason = rejoinedReason
 		case standing == engine.Unmatched || !sees(n.ID):
 			continue
 		default:

@@ -114,7 +114,7 @@ func runbookTargetOf(id string, rollout, run *fleet.ExecutionView) model.Associa
 	switch {
 	case !run.Status.Final():
 		t.Status = Pending
-	case run.Status == fleet.ExecutionSuccess:
+	case run.LenientStatus() == fleet.ExecutionSuccess:
 		t.Status = Success
 	default:
 		t.Status = Failed

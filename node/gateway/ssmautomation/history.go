@@ -47,7 +47,8 @@ func automationStatus(r *fleet.ExecutionView) string {
 	case r.Approval != nil && r.Approval.Waiting && r.Approval.Step == roleApprovalStep:
 		return "PendingApproval"
 	}
-	return string(cmp.Or(automationStatuses[r.Status], r.Status))
+	status := r.LenientStatus()
+	return string(cmp.Or(automationStatuses[status], status))
 }
 
 // failureMessage returns the reason of a run or step that has ended without success.
@@ -94,7 +95,7 @@ func describeAutomation(r *fleet.ExecutionView, nested bool) *model.AutomationEx
 
 	step := currentStep(r)
 	d.AutomationExecutionStatus = automationStatus(r)
-	d.FailureMessage = failureMessage(r.Status, r.Reason)
+	d.FailureMessage = failureMessage(r.LenientStatus(), r.Reason)
 	d.ExecutionStartTime = StartTime(r)
 	d.ExecutionEndTime = shapes.TimeOf(r.Ended)
 	d.CurrentStepName = step.Task

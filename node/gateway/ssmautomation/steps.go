@@ -79,7 +79,7 @@ func childSteps(ctx context.Context, c *call.Call, r *fleet.ExecutionView) ([]mo
 			StepStatus:         automationStatus(&child),
 			ExecutionStartTime: StartTime(&child),
 			ExecutionEndTime:   shapes.TimeOf(child.Ended),
-			FailureMessage:     failureMessage(child.Status, child.Reason),
+			FailureMessage:     failureMessage(child.LenientStatus(), child.Reason),
 		})
 	}
 	return steps, nil

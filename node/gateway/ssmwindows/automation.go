@@ -125,6 +125,7 @@ func runbookInvocations(ctx context.Context, c *call.Call, t *taskExecution, ste
 
 	for _, child := range children {
 		d := t.invocation(child.ExecutionId, child.Status, child.Reason, ssmautomation.RunOf(&child).Target)
+		d.Status = ssmStatus(child.LenientStatus())
 		d.StartTime = ssmautomation.StartTime(&child)
 		d.EndTime = shapes.TimeOf(child.Ended)
 		all = append(all, d)
