@@ -41,6 +41,10 @@ type Association struct {
 	// SkipDuringFreeze makes change freezes skip its scheduled runs. Changes are still rolled out.
 	SkipDuringFreeze bool `json:"SkipDuringFreeze,omitempty"`
 
+	// ContinueFrom is when another system last ran it, in ISO 8601. It requires ModeSSM. A change then
+	// takes effect without a run, and a rate() counts from this time.
+	ContinueFrom string `json:"ContinueFrom,omitempty"`
+
 	ComplianceSeverity string `json:"ComplianceSeverity,omitempty"` // CRITICAL, HIGH, MEDIUM, LOW or INFORMATIONAL
 
 	// These control the rollout of a change. The defaults are one canary, then 10% of the

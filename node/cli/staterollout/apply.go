@@ -25,6 +25,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/folders"
+	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 )
 
@@ -139,7 +140,7 @@ func (a *Applied) retry(v *fleet.AssociationView) error {
 		if err != nil {
 			return err
 		}
-		if active.ApplyOnlyAtCronInterval {
+		if association.AwaitsSchedule(active) {
 			return a.follow(v, startedByVoters)
 		}
 	}

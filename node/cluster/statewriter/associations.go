@@ -42,6 +42,10 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 		return fleet.Errorf(fleet.Conflict, "--skip-during-freeze requires feature level %d", entry.TrustLevel).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
+	if hasContinueField(content) && store.Features() < entry.TrustLevel {
+		return fleet.Errorf(fleet.Conflict, "ContinueFrom requires feature level %d", entry.TrustLevel).
+			WithHint("upgrade all voters: fleet upgrade --help")
+	}
 
 	// Only the last KeptVersions versions are stored. While new ones fail their rollouts, an old one
 	// stays active, and must not be pushed out.
@@ -81,6 +85,12 @@ func hasModeFields(content []byte) bool {
 func hasFreezeField(content []byte) bool {
 	var fields struct{ SkipDuringFreeze json.RawMessage }
 	return json.Unmarshal(content, &fields) == nil && fields.SkipDuringFreeze != nil
+}
+
+// hasContinueField is like hasFreezeField.
+func hasContinueField(content []byte) bool {
+	var fields struct{ ContinueFrom json.RawMessage }
+	return json.Unmarshal(content, &fields) == nil && fields.ContinueFrom != nil
 }
 
 // checkHandover rejects a new owner who would add hosts to an unchanged association.

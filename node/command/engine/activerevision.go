@@ -38,6 +38,8 @@ type Active struct {
 
 	// Despite votersOnly, the hosts that this rollout missed may start their first run. It can be nil.
 	catchUpWith *state.Execution
+
+	enrolledAfter int64 // if it is not 0, only the hosts that enrolled after this stamp are selected
 }
 
 // restrictToVoters decides whether hosts must leave the start of a's runs to the voters. That depends
@@ -88,6 +90,9 @@ func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
 	}
 
 	return func(n *fleet.Node) bool {
+		if a.enrolledAfter != 0 && n.Enrolled <= a.enrolledAfter {
+			return false
+		}
 		for _, matches := range targets {
 			if matches(n) {
 				return a.permitted == nil || a.permitted(n)

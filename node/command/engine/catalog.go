@@ -77,6 +77,7 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 	}
 
 	a.restrictToVoters(v, rollouts)
+	a.noteTakeover(rollouts.Active)
 	a.noteRelabeling(v, d)
 	c.setPauseState(v, a, d, rollouts)
 

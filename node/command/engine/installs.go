@@ -40,13 +40,13 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 		return time.Time{}
 	}
 
-	last := time.Unix(0, rollouts.Last.Due)
-	timetable, err := association.TimetableOf(association.ScheduleOf(a), last)
+	from := association.IntervalStart(a, time.Unix(0, rollouts.Last.Due))
+	timetable, err := association.TimetableOf(association.ScheduleOf(a), from)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur
 		return time.Time{}
 	}
 
-	due := nextUnskippedTime(timetable, rollouts.Last, now)
+	due := nextUnskippedTime(timetable, rollouts.Last, from, now)
 
 	// After a long outage, make up for all missed times with one run.
 	longOverdue := !due.IsZero() && now.Sub(due) >= association.InstallTime
@@ -59,8 +59,8 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 // nextUnskippedTime returns the scheduled time that follows the last rollout, or zero. It skips the
 // times that passed while that rollout ran, and all overdue times except the most recent. For example,
 // if an hourly rollout last ran at 1:00 and it is now 4:30, it returns 4:00.
-func nextUnskippedTime(timetable *association.Timetable, last *state.Execution, now time.Time) time.Time {
-	due := timetable.Due(time.Unix(0, last.Due))
+func nextUnskippedTime(timetable *association.Timetable, last *state.Execution, from, now time.Time) time.Time {
+	due := timetable.Due(from)
 	for i := 0; i < maxMissed && !due.IsZero(); i++ {
 		next := timetable.Due(due)
 		duringLastRun := len(last.Steps) > 0 && due.UnixNano() <= last.Ended
@@ -76,7 +76,7 @@ func nextUnskippedTime(timetable *association.Timetable, last *state.Execution, 
 // mustStartInTime reports whether the runs of a must start within association.InstallTime of their
 // scheduled time. A later run is then recorded as missed, instead of starting late.
 func mustStartInTime(a *fleet.Association) bool {
-	onlyOnSchedule := association.FollowsSSM(a) && a.ApplyOnlyAtCronInterval
+	onlyOnSchedule := association.FollowsSSM(a) && association.AwaitsSchedule(a)
 	return association.Installs(a) || onlyOnSchedule
 }
 

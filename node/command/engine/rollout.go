@@ -229,6 +229,8 @@ func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.Exe
 	switch {
 	case r.isRedescribed():
 		return fleet.ExecutionSuccess, reasonRedescribed, nil
+	case association.Continues(r.association) && startedByChange:
+		return fleet.ExecutionSuccess, takeoverReason(r.association), nil
 	case len(hosts) == 0 && !association.IsTargetless(r.association):
 		return fleet.ExecutionSuccess, "no hosts match yet", nil
 	case r.association.ApplyOnlyAtCronInterval && startedByChange:

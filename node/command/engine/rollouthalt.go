@@ -131,7 +131,7 @@ func (r *run) stallsSchedule() bool {
 
 // isNextRunDue reports whether the scheduled time that follows this rollout's has come.
 func (r *run) isNextRunDue() bool {
-	due := time.Unix(0, r.e.Due)
+	due := association.IntervalStart(r.association, time.Unix(0, r.e.Due))
 	timetable, err := association.TimetableOf(association.ScheduleOf(r.association), due)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur
 		return false

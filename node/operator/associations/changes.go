@@ -64,7 +64,7 @@ func ImpactOf(ctx context.Context, api *client.Client, name string, a *fleet.Ass
 
 	// A new version runs again on the hosts that keep the association.
 	keepsHosts := len(currentHosts) > len(impact.Dropped)
-	if keepsHosts && !stored.Paused {
+	if keepsHosts && !stored.Paused && !association.Continues(a) {
 		runsOnce := !association.ScheduleOf(a).Recurs()
 		installsNow := association.Installs(a) && !a.ApplyOnlyAtCronInterval
 		impact.Repeats = (runsOnce || installsNow) && wouldStoreVersion(ctx, api, stored, a, owner) && !keepsRevision(ctx, api, stored, a)

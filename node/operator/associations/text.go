@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/association"
 	"fleet/node/spec/window"
 )
 
@@ -116,6 +117,9 @@ func ScheduleText(a *fleet.Association) string {
 	}
 	if a.ApplyOnlyAtCronInterval {
 		text += ", only at these times"
+	}
+	if association.Continues(a) {
+		text += ", continued from " + a.ContinueFrom
 	}
 	if a.SkipDuringFreeze {
 		text += ", except during freezes"

@@ -23,7 +23,7 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 	}
 
 	isCron := strings.HasPrefix(strings.ToLower(d.a.Schedule), "cron")
-	if isCron && d.a.ScheduleTimezone == "" {
+	if isCron && d.a.ScheduleTimezone == "" && !association.FollowsSSM(d.a) { // SSM's associations always use UTC
 		const remedy = "set one with --timezone, or ScheduleTimezone in a file"
 		warnings = append(warnings, d.warning("cron", remedy, "the schedule has no time zone, so it is in UTC"))
 	}

@@ -147,7 +147,7 @@ func (o *Outlook) addAssociationEffects(impact associations.Impact, a *fleet.Ass
 	}
 	if impact.Repeats {
 		o.warnf("saving runs it again on the hosts that have already applied it")
-	} else if !o.Unchanged && !a.ApplyOnlyAtCronInterval {
+	} else if !o.Unchanged && !association.AwaitsSchedule(a) {
 		o.warnf("unless it is paused, saving applies it to the matching hosts at once")
 	}
 }

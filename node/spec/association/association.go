@@ -65,7 +65,7 @@ func Check(a *fleet.Association) error {
 	case a.Canary != nil && a.CanaryHosts != nil:
 		return invalid("Canary", "specify either a number or CanaryHosts")
 	}
-	return cmp.Or(checkMode(a), CheckInstallSchedule(a), checkHooks(a), WithoutTask(window.Check(Rollout(a))))
+	return cmp.Or(checkMode(a), checkContinueFrom(a), CheckInstallSchedule(a), checkHooks(a), WithoutTask(window.Check(Rollout(a))))
 }
 
 // WithoutTask strips the task name from a validation error. A rollout has only one task, so

@@ -70,7 +70,7 @@ func InstallCalendar(a *fleet.Association, lastDue time.Time) *window.Calendar {
 		return nil
 	}
 
-	timetable, err := TimetableOf(ScheduleOf(a), lastDue)
+	timetable, err := TimetableOf(ScheduleOf(a), IntervalStart(a, lastDue))
 	if err != nil || timetable == nil {
 		return nil
 	}

@@ -25,7 +25,7 @@ func RunByVoters(a *fleet.Association) bool {
 	if Installs(a) || a.Runbook != "" {
 		return true
 	}
-	return FollowsSSM(a) && HasLimits(a) && ScheduleOf(a).Recurs()
+	return FollowsSSM(a) && (HasLimits(a) || Continues(a)) && ScheduleOf(a).Recurs()
 }
 
 // AllowsFirstRun reports whether FirstRunAllowed applies to an association.
