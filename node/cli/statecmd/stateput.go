@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/window"
@@ -100,6 +101,9 @@ func parseAssociationFile(content []byte) (in defverbs.PutInput[fleet.Associatio
 	f, err := folder.ParseAssociationFile(content)
 	if err != nil {
 		return in, err
+	}
+	if f.Destinations != nil {
+		return in, folder.ErrDestinations
 	}
 	return defverbs.PutInput[fleet.Association]{
 		Name:    f.Name,
@@ -241,7 +245,7 @@ func reportPutAndFollow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *
 
 	// A put that changes nothing retries a rollout that did not pass. The exception is an active
 	// version with --only-at-schedule, because a retry would run it outside its schedule.
-	awaitsSchedule := a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version
+	awaitsSchedule := association.AwaitsSchedule(a) && v.ActiveVersion == v.Version
 	if associations.Passed(v) || awaitsSchedule {
 		return staterollout.Print(env, c, result, staterollout.ActiveText(v))
 	}

@@ -137,6 +137,9 @@ func windowOfFile(content []byte) (windowInput, error) {
 	if err != nil {
 		return windowInput{}, err
 	}
+	if f.Destinations != nil {
+		return windowInput{}, folder.ErrDestinations
+	}
 	return windowInput{Name: f.Name, Content: &f.Window, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
 }
 

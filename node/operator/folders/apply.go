@@ -7,6 +7,7 @@ package folders
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"slices"
 
@@ -136,19 +137,31 @@ func versionRequests(ctx context.Context, api *client.Client, typ string, change
 			request.Expect = v.Version // version numbers continue after a removal
 		}
 
-		// A change that only pauses sends no content and leaves change.To at zero, so the label goes
-		// on the existing version.
-		onlyPauses := change.Have != nil && definitions.Matches(change.Have, change.Item.Content, change.Item.Attributes)
-		if !onlyPauses {
+		// A change that only pauses or annotates sends no content and leaves change.To at zero, so the
+		// label goes on the existing version.
+		keepsVersion := change.Have != nil && definitions.Matches(change.Have, change.Item.Content, change.Item.Attributes)
+		if !keepsVersion {
 			request.Content, request.Attributes = change.Item.Content, change.Item.Attributes
 			change.To = request.Expect + 1
 		}
 		if change.Pause {
 			request.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(change.To, change.From)}}
 		}
+		annotate(&request.DefineItem, change.annotations)
 		batch = append(batch, request)
 	}
 	return batch, nil
+}
+
+// annotate makes a request set annotations, and drop those whose value is empty.
+func annotate(request *fleet.DefineItem, annotations map[string]string) {
+	request.Annotations = maps.Clone(annotations)
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		if annotations[key] == "" {
+			delete(request.Annotations, key)
+			request.DropAnnotations = append(request.DropAnnotations, key)
+		}
+	}
 }
 
 // Rehearsal returns a function for client.Client.Review, which leaves the plan as it is.

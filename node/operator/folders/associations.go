@@ -22,7 +22,7 @@ func resolveAssociation(ctx context.Context, api *client.Client, store commandbu
 		return nil, err
 	}
 
-	x := &resolved{owner: f.Owner, paused: f.Paused, attributes: definitions.OwnerAttributes(old, f.Owner)}
+	x := &resolved{owner: f.Owner, paused: f.Paused, destinations: f.Destinations, attributes: definitions.OwnerAttributes(old, f.Owner)}
 	x.notes, err = associations.Resolve(ctx, api, store, &f.Association, time.Now())
 	if err != nil {
 		return nil, f.Locate(err)
@@ -64,6 +64,9 @@ func exportAssociation(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	// The service account may own it as the signer, without an owner attribute.
 	if existing.Owner == string(d.state.Owner) {
 		file.Owner = existing.Owner
+	}
+	if existing.Destinations != nil {
+		file.Destinations = storedDestinations(d.stored)
 	}
 	existing.Name = ""
 	association.Normalize(&existing.Association)

@@ -35,6 +35,8 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		spared:  map[string][]string{},
 		pauses:  map[string]bool{},
 		counts:  map[string]int{},
+
+		annotations: map[string]map[string]string{},
 	}
 	for _, t := range definition.InFolders() {
 		if err := plan.planType(ctx, api, t, local, prune, contents); err != nil {
@@ -138,14 +140,14 @@ func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 		item = keepLineEnds(item, &v)
 		p.Pinned = append(p.Pinned, have.pinOf(item)...)
 
-		change := Change{Type: item.Type, Name: item.Name, Pause: p.pauses[item.Key()], Item: item}
+		change := Change{Type: item.Type, Name: item.Name, Pause: p.pauses[item.Key()], annotations: p.annotations[item.Key()], Item: item}
 		switch {
 		case !exists:
 			change.Change = Create
 		case definitions.IsSecret(v.Attributes):
 			return fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
 				WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
-		case change.Pause || !definitions.Matches(&v, item.Content, item.Attributes):
+		case change.Pause || len(change.annotations) > 0 || !definitions.Matches(&v, item.Content, item.Attributes):
 			change.Change = Update
 			change.From = v.Version
 			change.Have = &v

@@ -36,6 +36,8 @@ type Change struct {
 
 	Pause bool `json:"Pause,omitempty"` // the change pauses a window or association
 
+	annotations map[string]string // those to set, or with an empty value to drop; see planDestinations
+
 	Labels *LabelChange `json:"Labels,omitempty"` // for the type folder.Labels, which has neither Item nor Have
 
 	Item *folder.Item          `json:"-"` // nil for a removal
@@ -64,6 +66,9 @@ func (c *Change) String() string {
 	}
 	if c.Pause {
 		text += "  paused"
+	}
+	if c.Change == Update && len(c.annotations) > 0 {
+		text += "  destinations"
 	}
 	return text
 }
@@ -116,6 +121,8 @@ type Plan struct {
 	warnings  []fleet.Warning
 	counts    map[string]int  // stored definitions by type
 	pauses    map[string]bool // whether to pause a definition, by Item.Key
+
+	annotations map[string]map[string]string // for each Change, by Item.Key
 
 	pausedInFile []string             // the associations whose files ask for that
 	linter       *associations.Linter // has the associations as they will be

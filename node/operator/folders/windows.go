@@ -37,6 +37,8 @@ type resolved struct {
 	attributes  map[string]string
 	notes       []string // warnings from resolving the names
 	badSchedule error    // reported only if a new version is stored
+
+	destinations folder.Destinations
 }
 
 // resolveWindow converts the text of a window's file. old is the version that it would replace.
@@ -71,6 +73,8 @@ func resolveWindow(ctx context.Context, api *client.Client, store commandbuild.S
 		attributes:  attributes,
 		notes:       notes,
 		badSchedule: scheduleErr,
+
+		destinations: file.Destinations,
 	}, err
 }
 
@@ -116,6 +120,9 @@ func planOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
 	}
 	r.warnings = append(r.warnings, bashism.Warnings(d.title(), file.window.Tasks)...)
 	r.planPause(d, file.paused)
+	if err := r.planDestinations(d, file.destinations); err != nil {
+		return nil, err
+	}
 
 	keepsOwner := file.owner == "" || file.owner == string(d.state.Owner)
 	if bytes.Equal(file.content, d.stored.Bytes()) && keepsOwner {
@@ -217,6 +224,9 @@ func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	// attribute, but the file may still name it. The file may also have the optional Name.
 	if existing.Owner == string(d.state.Owner) {
 		file.Owner = existing.Owner
+	}
+	if existing.Destinations != nil {
+		file.Destinations = storedDestinations(d.stored)
 	}
 	existing.Name = ""
 	if bytes.Equal(existing.Format(), file.Format()) {

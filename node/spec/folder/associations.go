@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
 	"fleet/node/spec/association"
+	"fleet/node/spec/notification"
 )
 
 // An association file has the keys of fleet.Association, and the shorter forms that a
@@ -26,6 +27,8 @@ type AssociationFile struct {
 	Owner       string // a service account, or empty
 	Paused      bool
 	Association fleet.Association
+
+	Destinations Destinations
 
 	lines map[string]int // by key
 }
@@ -91,11 +94,13 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ScheduleOffset|Offset", parseInto(&a.ScheduleOffset, countOf)},
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", parseInto(&a.ApplyOnlyAtCronInterval, boolOf)},
 		{"SkipDuringFreeze", parseInto(&a.SkipDuringFreeze, boolOf)},
+		{"ContinueFrom", parseInto(&a.ContinueFrom, stringOf)},
 		{"ComplianceSeverity|Severity", parseInto(&a.ComplianceSeverity, stringOf)},
 		{"Mode", parseInto(&a.Mode, stringOf)},
 		{"Before", parseInto(&a.Before, hookOf)},
 		{"After", parseInto(&a.After, hookOf)},
 		{"Health", parseInto(&a.Health, hookOf)},
+		{"Destinations", parseInto(&f.Destinations, associationDestinationsOf)},
 	}
 	fields := append(shared, own...).wrap(f.recordLine)
 
@@ -163,6 +168,8 @@ func (f *AssociationFile) Format() []byte {
 		Parameters  map[string]any  `json:"Parameters,omitempty"`
 		Targets     []writtenTarget `json:"Targets,omitempty"`
 		CanaryHosts *writtenTarget  `json:"CanaryHosts,omitempty"`
+
+		Destinations notification.Destinations `json:"Destinations,omitzero"`
 	}{
 		Kind:        kindAssociation,
 		Name:        f.Name,
@@ -173,5 +180,7 @@ func (f *AssociationFile) Format() []byte {
 		Parameters:  task.Parameters,
 		Targets:     writtenTargets(a.Targets...),
 		CanaryHosts: task.CanaryHosts,
+
+		Destinations: f.Destinations[""],
 	})
 }

@@ -32,6 +32,8 @@ type WindowFile struct {
 	Owner  string // a service account, or empty
 	Paused bool
 	Window fleet.Window
+
+	Destinations Destinations
 }
 
 // WriteWindow returns a window as a file.
@@ -72,11 +74,15 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 			{"StartDate", parseInto(&w.StartDate, stringOf)},
 			{"EndDate", parseInto(&w.EndDate, stringOf)},
 			{"Cutoff", parseInto(&w.Cutoff, stringOf)},
+			{"Destinations", parseInto(&f.Destinations, destinationsOf)},
 		}
 		fields = append(fields, targetFields(&w.Targets)...)
 		return fields.read(tree)
 	})
 	if err != nil {
+		return nil, err
+	}
+	if err := f.Destinations.checkTasks(w.Tasks); err != nil {
 		return nil, err
 	}
 	f.Paused = paused || !enabled
@@ -128,7 +134,9 @@ func (f *WindowFile) Format() []byte {
 		fleet.Window
 		Targets []writtenTarget `json:"Targets,omitempty"`
 		Tasks   []writtenTask   `json:"Tasks,omitempty"`
-	}{kindWindow, f.Name, f.Owner, f.Paused, f.Window, writtenTargets(f.Window.Targets...), writtenTasks(f.Window.Tasks)})
+
+		Destinations Destinations `json:"Destinations,omitempty"`
+	}{kindWindow, f.Name, f.Owner, f.Paused, f.Window, writtenTargets(f.Window.Targets...), writtenTasks(f.Window.Tasks), f.Destinations})
 }
 
 // toYAML formats a struct of strings, numbers, lists and maps, which cannot fail.
