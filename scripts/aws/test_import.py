@@ -1,4 +1,4 @@
-"""Fills an account with OpenTofu, exports it with the manual's script, imports it, and compares both sides.
+"""Fills an account with OpenTofu, exports it with fleet's script, imports it, and compares both sides.
 
 moto 5 has no associations, default baselines, calendar states or resource data syncs. It also lacks
 GetPatchBaseline, DescribePatchGroups and GetMaintenanceWindowTask, so neither OpenTofu nor the export
@@ -9,7 +9,6 @@ import contextlib
 import json
 import os
 import pathlib
-import re
 import shutil
 import socket
 import subprocess
@@ -20,15 +19,14 @@ import pytest
 from conftest import Gateway, Shell, dev_fleet, until
 
 HERE = pathlib.Path(__file__).parent
-MANUAL = HERE.parents[1] / "docs/start/migrating.md"
 OFFLINE = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_MAX_ATTEMPTS": "1", "CHECKPOINT_DISABLE": "1"}
 
 
 @contextlib.contextmanager
-def empty_fleet(home):
+def empty_fleet(home, nodes=1):
     """Yields the administrator's shell and the gateway of a new fleet."""
     home.mkdir()
-    with dev_fleet(home, "--nodes 1") as shell:
+    with dev_fleet(home, f"--nodes {nodes}") as shell:
         gateway = Gateway(shell)
         try:
             yield shell, gateway
@@ -64,16 +62,15 @@ def populate(aws, *files):
     aws.run("TF_CLI_CONFIG_FILE=tofurc tofu apply -no-color -auto-approve", timeout=600)
 
 
-def migrate(aws, admin):
-    """Follows the manual, and returns what the import printed."""
-    script = re.search(r'title="export-ssm.sh"\n(.*?)```', MANUAL.read_text(), re.DOTALL)[1]
-    (aws.dir / "export-ssm.sh").write_text(script)
-    aws.run("sh export-ssm.sh", timeout=600)
+def export(aws):
+    aws.run("fleet import --export-script > export-ssm.sh")
+    aws.run("sh export-ssm.sh", timeout=900)
 
+
+def import_export(aws, admin):
+    """Imports the export as the manual does, and returns what that printed."""
     values = aws.run("aws ssm get-parameters-by-path --path / --recursive --with-decryption --output json")
-    printed = admin.run(f"fleet import --account - {aws.dir}/ssm/*.json --to infra --secrets 2>&1", input=values)
-    admin.run("fleet apply infra; fleet diff infra")
-    return printed
+    return admin.run(f"fleet import --account - {aws.dir}/ssm/*.json --to infra --secrets 2>&1", input=values)
 
 
 def pick(item, fields):
@@ -122,16 +119,23 @@ def test_import_from_moto(moto, tmp_path):
         WindowId=window["WindowId"], Name="web", ResourceType="INSTANCE", Targets=[{"Key": "tag:Patch Group", "Values": ["web"]}])
     source.create_patch_baseline(Name="unreadable", OperatingSystem="DEBIAN")
 
+    # The script must not report success when requests fail.
+    with pytest.raises(AssertionError, match="(?s)export is incomplete.*aws ssm get-patch-baseline"):
+        export(aws)
+
     with empty_fleet(tmp_path / "to") as (admin, gateway):
-        printed = migrate(aws, admin)
+        printed = import_export(aws, admin)
+        admin.run("fleet apply infra; fleet diff infra")
         assert describe_basic(gateway.client()) == describe_basic(source)
-    assert "skipped: the baseline unreadable" in printed.splitlines()[-2]
+    assert "the baseline unreadable" in printed.partition("Left out:")[2]
 
 
 def test_import_from_another_fleet(tmp_path):
     with empty_fleet(tmp_path / "from") as (_, source), empty_fleet(tmp_path / "to") as (admin, gateway):
         aws = Shell(tmp_path, {**source.env, **OFFLINE})
         populate(aws, "basic.tf", "rest.tf")
-        migrate(aws, admin)
+        export(aws)
+        import_export(aws, admin)
+        admin.run("fleet apply infra; fleet diff infra")
         for describe in [describe_basic, describe_rest]:
             assert describe(gateway.client()) == describe(source.client())

@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Account, Confirm, Exposed, Hosts, NoSkip, Prune, Secret, Secrets, Strict, Wait flagdef.Bool
+	Account, Confirm, ExportScript, Exposed, Hosts, NoSkip, Prune, Secret, Secrets, Strict, Wait flagdef.Bool
 
 	IfVersion flagdef.Int
 

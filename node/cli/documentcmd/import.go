@@ -2,6 +2,7 @@ package documentcmd
 
 import (
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -12,6 +13,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/gateway/ssmimport"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
@@ -30,13 +32,15 @@ stderr, with the next step to take. See docs/start/migrating.md.
 SecureStrings are never written to the folder. --secrets encrypts them locally and
 stores them in the fleet immediately.
 
---account joins the files of an AWS account's export, which adds default baselines,
-patch groups, the tasks of windows, and calendars. It stores Session documents in the
-fleet immediately. Without either flag, the fleet is not contacted.
+--account converts the export of a whole AWS account, so that jobs keep their document
+versions and their next runs. It keeps your edits when you import again, and ends with
+a summary. It stores Session documents in the fleet immediately. Without either flag,
+the fleet is not contacted.
 
 Examples:
   aws ssm get-parameters-by-path --path / --recursive --with-decryption |
     fleet import - --to infra --secrets
+  fleet import --export-script > export-ssm.sh && sh export-ssm.sh
   fleet import --account ssm/*.json --to infra
   fleet import prod.env --prefix /app/prod --to infra
   fleet import prod.env --prefix /app/prod --to infra --secrets --as-secret '*PASSWORD'
@@ -46,52 +50,55 @@ Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.To.Define("write to the folder `DIR`, creating it if necessary"),
 			opt.Account.Define("convert the files as one AWS account, and store its Session documents in the fleet"),
+			opt.ExportScript.Define("print the shell script that exports an AWS account for --account"),
 			opt.Prefix.Define("prepend `PATH` to names without a path, such as those in .env files"),
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
 		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-	}, cmdenv.MinArgs(1), importFiles)
+	}, cmdenv.AnyArgs, importFiles)
 }
 
 func importFiles(env *cmdenv.Env, c *cli.Context) error {
+	switch {
+	case opt.ExportScript.Get(c) && c.NArg() > 0:
+		return cmdenv.Usagef("--export-script takes no files").WithHint("fleet import --export-script > export-ssm.sh")
+	case opt.ExportScript.Get(c):
+		_, err := io.WriteString(env.Out, ssmimport.ExportScript)
+		return err
+	case c.NArg() == 0:
+		return cmdenv.Usagef("fleet import requires FILE...").WithHint("fleet import --help")
+	}
+
 	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
 	if opt.To.Get(c) == "" && !im.WithSecrets {
 		return cmdenv.Usagef("specify the destination folder with --to").
 			WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
-
-	var sessionDocuments []*folder.Item
-	var err error
 	if opt.Account.Get(c) {
-		sessionDocuments, err = readAccount(env, c, im)
-	} else {
-		err = readImportFiles(env, c, im)
+		return importAccount(env, c, im)
 	}
-	if err != nil {
+
+	if err := readImportFiles(env, c, im); err != nil {
 		return err
 	}
-
 	x, err := folders.PlanImport(im, opt.To.Get(c))
 	if err != nil {
 		return err
 	}
 
 	// What was left out comes last, where a long list of files cannot hide it.
-	defer printImportNotes(env, "skipped:", im.Left)
-	printImportNotes(env, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
-	if len(x.Items)+len(im.Secrets)+len(sessionDocuments) == 0 {
-		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
+	defer printImportNotes(env.Err, "skipped:", im.Left)
+	printImportNotes(env.Err, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
+	if len(x.Items)+len(im.Secrets) == 0 {
+		return errNothingToImport(c)
 	}
 
 	env.IgnoreBrokenPipe()
 	if len(im.Secrets) > 0 {
-		err := env.WithClient(c, func(api *client.Client) error { return importSecrets(env, c, api, im.Secrets) })
-		if err != nil {
+		err := env.WithClient(c, func(api *client.Client) error {
+			_, err := importSecrets(env, c, api, im.Secrets)
 			return err
-		}
-	}
-	if len(sessionDocuments) > 0 {
-		err := env.WithClient(c, func(api *client.Client) error { return importSessionDocuments(env, c, api, sessionDocuments) })
+		})
 		if err != nil {
 			return err
 		}
@@ -115,22 +122,14 @@ func readImportFiles(env *cmdenv.Env, c *cli.Context, im *folder.Import) error {
 	return nil
 }
 
-// readAccount reads the files as the export of an AWS account, and returns its Session documents.
-func readAccount(env *cmdenv.Env, c *cli.Context, im *folder.Import) ([]*folder.Item, error) {
-	account := ssmimport.New(im)
-	if err := readImportFiles(env, c, im); err != nil {
-		return nil, err
-	}
-	if err := account.Convert(env.Now()); err != nil {
-		return nil, err
-	}
-	return account.SessionDocuments, nil
+func errNothingToImport(c *cli.Context) error {
+	return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 }
 
-func importSessionDocuments(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
+func importSessionDocuments(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) ([]definitions.PutResult, error) {
 	done, err := folders.PutSessionDocuments(c.Context, api, items)
 	if err != nil {
-		return fmt.Errorf("cannot store the Session documents: %w", err)
+		return nil, fmt.Errorf("cannot store the Session documents: %w", err)
 	}
 	for _, d := range done {
 		if !d.Unchanged {
@@ -138,11 +137,11 @@ func importSessionDocuments(env *cmdenv.Env, c *cli.Context, api *client.Client,
 		}
 	}
 	defverbs.WarnOfPinnedPuts(env, c, api, definition.SessionDocument, done)
-	return nil
+	return done, nil
 }
 
 // printImportNotes prints notes grouped by their next step.
-func printImportNotes(env *cmdenv.Env, label string, notes []folder.Note) {
+func printImportNotes(w io.Writer, label string, notes []folder.Note) {
 	var steps []string
 	texts := map[string][]string{}
 	for _, n := range notes {
@@ -154,21 +153,21 @@ func printImportNotes(env *cmdenv.Env, label string, notes []folder.Note) {
 
 	for _, next := range steps {
 		for _, text := range texts[next] {
-			fmt.Fprintln(env.Err, label, display.EscapeCell(text))
+			fmt.Fprintln(w, label, display.EscapeCell(text))
 		}
 		if next != "" {
-			fmt.Fprintln(env.Err, "    next:", next)
+			fmt.Fprintln(w, "    next:", display.EscapeCell(next))
 		}
 	}
 }
 
-func importSecrets(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
+func importSecrets(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) ([]definitions.PutResult, error) {
 	if len(items) > 100 { // this will be slow: each secret takes several requests
 		fmt.Fprintf(env.Err, "encrypting %d secrets\n", len(items))
 	}
 	done, err := folders.PutSecrets(c.Context, api, items)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	written := 0
@@ -185,5 +184,5 @@ func importSecrets(env *cmdenv.Env, c *cli.Context, api *client.Client, items []
 
 	fmt.Fprintf(env.Err, "%s, %d stored in the fleet, %d unchanged\n", display.Count(len(done), "secret"), written, len(done)-written)
 	defverbs.WarnOfPinnedPuts(env, c, api, definition.Parameter, done)
-	return nil
+	return done, nil
 }

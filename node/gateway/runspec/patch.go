@@ -76,18 +76,26 @@ func HideTimeout(parameters map[string][]string) {
 	}
 }
 
-// WarnOfPatchDefaults warns if a patch installation relies on a default that differs from SSM's.
+// WarnOfPatchDefaults reports the PatchNotes of a request.
 func WarnOfPatchDefaults(c *call.Call, documentName string, parameters map[string][]string) {
+	for _, note := range PatchNotes(documentName, parameters) {
+		c.Report(note)
+	}
+}
+
+// PatchNotes has a warning for each default of a patch installation that differs from SSM's.
+func PatchNotes(documentName string, parameters map[string][]string) (notes []string) {
 	installs := document.Patches(documentName) && slices.Contains(parameters["Operation"], fleet.PatchInstall)
 	if !installs {
-		return
+		return nil
 	}
 
 	if HasShortTimeout(documentName, parameters) {
-		c.Report("the installation times out after 30 minutes on each host; for SSM's 2 hours, set the parameter " +
-			timeoutParameter + " to " + ssmPatchTimeout)
+		notes = append(notes, "the installation times out after 30 minutes on each host; for SSM's 2 hours, set the parameter "+
+			timeoutParameter+" to "+ssmPatchTimeout)
 	}
 	if !slices.Contains(parameters["RebootOption"], "NoReboot") {
-		c.Report("a host reboots only if an update requires it, whereas SSM reboots after any installed patch")
+		notes = append(notes, "a host reboots only if an update requires it, whereas SSM reboots after any installed patch")
 	}
+	return notes
 }

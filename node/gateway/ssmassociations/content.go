@@ -23,6 +23,7 @@ import (
 	"fleet/node/gateway/targeting"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
 	"fleet/node/ssm"
 )
 
@@ -163,6 +164,10 @@ func (v *storedVersion) describe() *model.AssociationDescription {
 	}
 	if documentToRun(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
+	}
+	if stored := v.view.Annotations[notification.DestinationsKey("")]; stored != "" { // a folder can set them too
+		location := shapes.Convert[*model.S3OutputLocation](notification.ParseDestinations(stored))
+		d.OutputLocation = &model.InstanceAssociationOutputLocation{S3Location: location}
 	}
 	if v.ScheduleOffset != 0 {
 		d.ScheduleOffset = &v.ScheduleOffset

@@ -8,12 +8,38 @@ import (
 	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/targeting"
 	"fleet/node/spec/association"
+	"fleet/node/spec/notification"
 	"fleet/node/ssm"
 )
 
+// A Converted association comes with those warnings of CreateAssociation that need no document.
+type Converted struct {
+	Association  *fleet.Association
+	Destinations notification.Destinations
+	Notes        []string
+}
+
 // Convert translates an association that was exported from AWS. It does not contact a fleet, so hosts
 // are not resolved, documents are not pinned, and the caller states whether Name is that of a runbook.
-func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*fleet.Association, error) {
+func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*Converted, error) {
+	v, err := convert(exported, isRunbook)
+	if err != nil {
+		return nil, err
+	}
+
+	name, _, parameters := v.task()
+	c := &Converted{Association: &v.Association, Notes: append(v.limitNotes(), runspec.PatchNotes(name, parameters)...)}
+	switch {
+	case exported.OutputLocation == nil:
+	case isRunbook:
+		c.Notes = append(c.Notes, runbookOutputNote)
+	default:
+		c.Destinations = shapes.Convert[notification.Destinations](exported.OutputLocation.S3Location)
+	}
+	return c, nil
+}
+
+func convert(exported *model.CreateAssociationRequest, isRunbook bool) (*storedVersion, error) {
 	req := shapes.Convert[*model.AssociationDescription](exported)
 	if req.SyncCompliance == "MANUAL" {
 		return nil, awserr.Unsupported("SyncCompliance=MANUAL").WithHint("remove that key: compliance follows the result of each run")
@@ -39,7 +65,7 @@ func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*fleet.A
 	}
 
 	if association.IsTargetless(&a.Association) {
-		return &a.Association, nil
+		return a, nil
 	}
 	if req.InstanceId != "" && len(req.Targets) == 0 {
 		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
@@ -52,5 +78,5 @@ func Convert(exported *model.CreateAssociationRequest, isRunbook bool) (*fleet.A
 		return nil, err
 	}
 	a.Targets = []fleet.WindowTarget{target}
-	return &a.Association, nil
+	return a, nil
 }

@@ -8,12 +8,27 @@ import (
 
 	"fleet/node/gateway/call"
 	"fleet/node/gateway/runspec"
+	"fleet/node/spec/association"
 )
 
 // hasShortTimeout reports whether the association runs the patch document with fleet's default timeout.
 func (v *storedVersion) hasShortTimeout() bool {
 	name, _, parameters := v.task()
 	return runspec.HasShortTimeout(name, parameters)
+}
+
+// limitNotes has a warning for each limit of a patch installation that defaults to less than in SSM.
+func (v *storedVersion) limitNotes() (notes []string) {
+	if !association.Installs(&v.Association) {
+		return nil
+	}
+	if v.MaxConcurrency == "" {
+		notes = append(notes, "without MaxConcurrency, 10% of the hosts install patches at a time, whereas SSM starts all at once")
+	}
+	if v.MaxErrors == "" {
+		notes = append(notes, "without MaxErrors, the first failure stops the installation, whereas SSM continues")
+	}
+	return notes
 }
 
 // setPatchDefaults gives the patch document SSM's timeout, and warns of the defaults that still differ.

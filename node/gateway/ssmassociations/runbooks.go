@@ -21,6 +21,8 @@ import (
 	"fleet/node/ssm"
 )
 
+const runbookOutputNote = "OutputLocation has no effect on a runbook: set OutputS3BucketName in its aws:runCommand steps"
+
 // setRunbook moves the reference that setTask has put in v.Document to v.Runbook, if it names one.
 func (v *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model.AssociationDescription) error {
 	isRunbook, err := v.namesRunbook(ctx, c)
@@ -40,11 +42,10 @@ func (v *storedVersion) setRunbook(ctx context.Context, c *call.Call, req *model
 	}
 
 	if req.OutputLocation != nil {
-		c.Warn("OutputLocation has no effect on a runbook: set OutputS3BucketName in its aws:runCommand steps")
+		c.Warn(runbookOutputNote)
 	}
 	v.Runbook = v.Document
 	v.Document = ""
-	c.Warn(runbooks.ValueNotes(ctx, c.API, v.Runbook, v.Parameters)...)
 	return nil
 }
 

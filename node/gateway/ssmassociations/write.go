@@ -67,10 +67,15 @@ func writeAssociation(
 	if association.Installs(&next.Association) {
 		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}
+	for _, note := range next.limitNotes() {
+		c.Report(note)
+	}
 
 	if err := next.resolve(ctx, c, old, req.Targets, pins); err != nil {
 		return err
 	}
+
+	c.Warn(runspec.ValueNotes(definitions.Store(ctx, c.API), &association.Rollout(&next.Association).Tasks[0])...)
 
 	output := shapes.ValueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{})
 	destinations, err := runspec.DestinationsOf(ctx, c, output.S3Location, association.RunsOnHosts(&next.Association))
@@ -123,6 +128,7 @@ func (v *storedVersion) setOptions(req *model.AssociationDescription) {
 	v.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
 	v.ScheduleOffset = shapes.ValueOr(req.ScheduleOffset, 0)
 	v.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
+	v.ContinueFrom = "" // in SSM, an update runs at once
 	if !strings.HasPrefix(strings.ToLower(v.Schedule), "cron") {
 		v.ScheduleTimezone = ""
 	}

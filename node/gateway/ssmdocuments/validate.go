@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/distributor"
+	"fleet/node/spec/folder"
 )
 
 // checkOwnDocument rejects a name that is reserved for built-in documents.
@@ -54,6 +55,14 @@ func checkDocument(c *call.Call, k *objects.Kind, name, content, format, version
 	}
 	c.Warn(notes...)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
+}
+
+// ContentNotes returns the warnings that CreateDocument gives for the content of a document or runbook.
+func ContentNotes(name string, content []byte) ([]string, error) {
+	if folder.DocumentType(content) == fleet.RunbookType {
+		return checkContent(objects.Runbook, name, content)
+	}
+	return checkContent(objects.Document, name, content)
 }
 
 // checkContent validates content by the rules of its kind, and returns its warnings.

@@ -2,6 +2,7 @@ package ssmimport
 
 import (
 	"cmp"
+	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -12,17 +13,23 @@ import (
 	"fleet/node/spec/folder"
 )
 
-var (
-	// Without one of these fields, an association would run at other times or on other hosts.
-	limitingAssociationFields = []string{"CalendarNames", "TargetLocations", "TargetMaps"}
-
-	omittedAssociationFields = []string{"OutputLocation", "AlarmConfiguration", "Duration"}
-)
+// Without one of these fields, an association would run at other times or on other hosts.
+var limitingAssociationFields = []string{"CalendarNames", "TargetLocations", "TargetMaps"}
 
 // An exportedAssociation that was only listed has no Name, which is that of its document.
 type exportedAssociation struct {
 	AssociationId string
 	model.CreateAssociationRequest
+
+	Date, LastUpdateAssociationDate, LastExecutionDate timestamp
+}
+
+// lastRun returns the time from which SSM's schedule counts. Creating or updating an association runs it.
+func (e *exportedAssociation) lastRun(now time.Time) time.Time {
+	if last := max(e.Date, e.LastUpdateAssociationDate, e.LastExecutionDate); last != 0 {
+		return last.Time()
+	}
+	return now.UTC()
 }
 
 func (a *Account) convertAssociations() {
@@ -33,25 +40,39 @@ func (a *Account) convertAssociations() {
 			a.skipUnexported(what, "describe-association")
 			continue
 		}
-		converted, err := a.convertAssociation(what, exported)
+		converted, err := a.convertAssociation(exported)
 		if err != nil {
-			next := cmp.Or(fleet.HintOf(err), "write a replacement (docs/configure/desired-state.md)")
-			a.skip(next, "%s: %v", what, err)
+			a.skip(hintOr(err, "write a replacement (docs/configure/desired-state.md)"), "%s: %v", what, err)
 			continue
 		}
 
-		a.warnOfNamedHosts(what, converted.Targets...)
-		a.skipFields(what, exported, omittedAssociationFields)
-
-		// Unlike a numbered name, the ID stays the same in every import.
-		name := a.uniqueName(fleet.AssociationType, cmp.Or(exported.AssociationName, exported.AssociationId, "association"))
-		file := folder.AssociationFile{Association: *converted}
+		file := folder.AssociationFile{Association: *converted.Association, Destinations: folder.Destinations{"": converted.Destinations}}
+		if !exported.ApplyOnlyAtCronInterval { // which already keeps a new version from running
+			file.Association.ContinueFrom = exported.lastRun(a.now).Format(time.RFC3339)
+			a.warn("when you want that again, remove the key from its file", "an association with ContinueFrom does not run when it is changed")
+		}
+		name := a.uniqueName(fleet.AssociationType, id, cmp.Or(exported.AssociationName, exported.AssociationId, "association"))
 		a.into.AddConverted(fleet.AssociationType, name, file.Format())
+
+		about := title(fleet.AssociationType, name)
+		a.differs(about, "", converted.Notes...)
+		a.differs(about, "", fieldNotes("CreateAssociation", exported.CreateAssociationRequest)...)
+		a.noteDestinations(about, "", converted.Destinations)
+		if file.Association.Schedule == fleet.ScheduleOnce {
+			a.differs(about, `if another host needs it, "fleet state run" runs it on all of them`, onceNote(exported))
+		}
 	}
 }
 
-func (a *Account) convertAssociation(what string, exported *exportedAssociation) (*fleet.Association, error) {
-	fields := shapes.Convert[map[string]any](exported)
+func onceNote(e *exportedAssociation) string {
+	if e.LastExecutionDate == 0 {
+		return "it has not run in SSM, and does not run on the hosts that the fleet has when you apply it"
+	}
+	return "it does not run on the hosts that the fleet has when you apply it, even if they match only later"
+}
+
+func (a *Account) convertAssociation(exported *exportedAssociation) (*ssmassociations.Converted, error) {
+	fields := shapes.Convert[map[string]any](exported.CreateAssociationRequest)
 	for _, name := range limitingAssociationFields {
 		if shapes.IsSet(fields, name) {
 			return nil, awserr.Unsupported("%s", name).WithHint("to import it without that limit, remove the key from the export")
@@ -64,12 +85,5 @@ func (a *Account) convertAssociation(what string, exported *exportedAssociation)
 	if err != nil {
 		return nil, err
 	}
-
-	if err := a.adoptDocument(what, &converted.Document); err != nil {
-		return nil, err
-	}
-	if err := a.adoptDocument(what, &converted.Runbook); err != nil {
-		return nil, err
-	}
-	return converted, nil
+	return converted, a.adoptTask(&converted.Association.Document, &converted.Association.Runbook)
 }

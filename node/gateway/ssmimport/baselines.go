@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/ssmpatching"
@@ -33,15 +34,19 @@ func (a *Account) convertBaselines() error {
 		if exported.isUnchangedPredefined() {
 			continue
 		}
-		name, b, err := exported.convert()
+		c, err := exported.convert()
 		if err != nil {
 			a.skip("write it before you apply the folder, or its hosts are patched by another baseline",
 				"the baseline %s: %v", exported.name, err)
 			continue
 		}
 
-		v := fleet.DefinitionView{Name: a.uniqueName(folder.Baseline, name)}
-		v.SetBytes(b.JSON())
+		v := fleet.DefinitionView{Name: a.uniqueName(folder.Baseline, id, c.Name)}
+		v.SetBytes(c.Baseline.JSON())
+		a.differs(title(folder.Baseline, v.Name), "", c.Notes...)
+		if c.Name != exported.name {
+			a.differs(title(folder.Baseline, v.Name), "", "fleet reserves its name in SSM, "+exported.name)
+		}
 		converted = append(converted, v)
 		a.into.AddConverted(folder.Baseline, v.Name, v.Bytes())
 	}
@@ -53,40 +58,45 @@ func (a *Account) convertBaselines() error {
 	return nil
 }
 
+// isPredefined reports whether the baseline is AWS's. An account's own can have a name that fleet
+// reserves, such as amazon-linux, and the export then has its details.
+func (e *exportedBaseline) isPredefined() bool {
+	return definition.BuiltIn(e.name) && (e.details == nil || strings.HasPrefix(e.name, "AWS-"))
+}
+
 // isUnchangedPredefined reports whether fleet already treats a baseline as the account does.
 func (e *exportedBaseline) isUnchangedPredefined() bool {
-	return definition.BuiltIn(e.name) && len(e.groups) == 0 && !e.replacesDefault()
+	return e.isPredefined() && len(e.groups) == 0 && !e.replacesDefault()
 }
 
 // replacesDefault reports whether the account has chosen the baseline over the one that applies anyway.
 func (e *exportedBaseline) replacesDefault() bool {
-	if definition.BuiltIn(e.name) {
+	if e.isPredefined() {
 		return e.isDefault && definition.OptionalBaseline(e.name)
 	}
 	return e.isDefault
 }
 
-// convert returns the name and content of the baseline to store.
-func (e *exportedBaseline) convert() (name string, b *definition.Baseline, err error) {
+func (e *exportedBaseline) convert() (c *ssmpatching.Converted, err error) {
 	switch {
-	case definition.BuiltIn(e.name):
-		name, b = ssmpatching.CopyOfPredefined(e.name)
-		if b == nil {
-			return "", nil, fmt.Errorf("fleet does not include it, but it has the patch groups %s", folder.Sample(e.groups))
+	case e.isPredefined():
+		c = new(ssmpatching.Converted)
+		c.Name, c.Baseline = ssmpatching.CopyOfPredefined(e.name)
+		if c.Baseline == nil {
+			return nil, fmt.Errorf("fleet does not include it, but it has the patch groups %s", folder.Sample(e.groups))
 		}
 	case e.details == nil:
-		return "", nil, errors.New(`the export only lists it, without the output of "aws ssm get-patch-baseline"`)
+		return nil, errors.New(`the export only lists it, without the output of "aws ssm get-patch-baseline"`)
 	default:
-		name = e.name
-		b, err = definition.ParseNewBaseline(e.details)
+		c, err = ssmpatching.Convert(e.details)
 		if err != nil {
-			return "", nil, err
+			return nil, err
 		}
 	}
 
-	groups := slices.Concat(b.PatchGroups, e.groups)
+	groups := slices.Concat(c.Baseline.PatchGroups, e.groups)
 	slices.Sort(groups)
-	b.PatchGroups = slices.Compact(groups)
-	b.Default = e.replacesDefault()
-	return name, b, nil
+	c.Baseline.PatchGroups = slices.Compact(groups)
+	c.Baseline.Default = e.replacesDefault()
+	return c, nil
 }

@@ -3,10 +3,10 @@ package ssmimport
 import (
 	"bytes"
 	"fmt"
-	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/gateway/model"
 	"fleet/node/gateway/ssmdocuments"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -15,45 +15,100 @@ import (
 const nextCorrect = "correct it in the input and import again"
 
 type exportedDocument struct {
-	source       string // the file
-	documentType string // empty if the document was only listed
-	content      []byte
+	documentType string                      // empty if no file has its content
+	versions     map[string]*exportedVersion // by number, which an output may lack
+
+	defaultVersion, latestVersion string // from describe-document
+	targetType                    string
 }
 
-// isRunnable reports whether tasks can run the document. Package folder imports those.
+type exportedVersion struct {
+	source      string // the file
+	content     []byte
+	attachments []string
+}
+
+// isRunnable reports whether tasks can run the document.
 func (d *exportedDocument) isRunnable() bool {
 	return d.documentType == "Command" || d.documentType == "Automation"
 }
 
-// addDocument fails if two files disagree, as the session preferences of two regions can.
-func (e *export) addDocument(name string, d *exportedDocument) error {
-	earlier := entry(e.documents, name)
-	if earlier.documentType != "" && !bytes.Equal(earlier.content, d.content) {
-		return fmt.Errorf("the document %s has different content in %s", name, earlier.source)
+// addVersion adds the output of get-document. It fails if two files disagree, as the session preferences
+// of two regions can.
+func (e *export) addVersion(source string, out *output) error {
+	name := document.NameOf(out.Name)
+	d := entry(e.documents, name)
+	d.documentType = out.DocumentType
+	if d.versions == nil {
+		d.versions = map[string]*exportedVersion{}
 	}
-	*earlier = *d
+
+	v := &exportedVersion{source: source, content: []byte(out.Content)}
+	for _, attachment := range out.AttachmentsContent {
+		v.attachments = append(v.attachments, attachment.Name)
+	}
+	if earlier := d.versions[out.DocumentVersion]; earlier != nil && !bytes.Equal(earlier.content, v.content) {
+		return errDifferentContent(name, earlier)
+	}
+	d.versions[out.DocumentVersion] = v
 	return nil
 }
 
-func (a *Account) convertDocuments(now time.Time) {
+func errDifferentContent(name string, other *exportedVersion) error {
+	return fleet.Errorf(fleet.Conflict, "the document %s has different content in %s", name, other.source)
+}
+
+// assumeDefault is for an export without describe-document, which then has only the default version.
+func (d *exportedDocument) assumeDefault(name string) error {
+	numbers := sortedKeys(d.versions)
+	d.defaultVersion = numbers[0]
+	first := d.versions[d.defaultVersion]
+	for _, number := range numbers {
+		if v := d.versions[number]; !bytes.Equal(v.content, first.content) {
+			return fmt.Errorf("%s: %w", v.source, errDifferentContent(name, first))
+		}
+	}
+	return nil
+}
+
+func (a *Account) convertDocuments() error {
+	// A document can refer to any other, so settle all defaults first.
 	for _, name := range sortedKeys(a.documents) {
 		d := a.documents[name]
-		if d.isRunnable() {
-			continue
+		if d.defaultVersion == "" && len(d.versions) > 0 {
+			if err := d.assumeDefault(name); err != nil {
+				return err
+			}
 		}
+		if d.versions[d.defaultVersion] == nil {
+			d.documentType = ""
+		}
+	}
 
-		switch d.documentType {
-		case "":
-			a.skipUnexported("the document "+name, "get-document")
-		case "Session":
-			a.convertSessionDocument(name, d.content)
-		case "ChangeCalendar":
-			a.convertCalendar(name, d.content, now)
-		case "Package":
-			a.skip("store it with: fleet package put", "the package %s: the export does not contain its archives", name)
-		default:
-			a.skip("rewrite it as a Command document or a script", "the document %s: fleet has no type %s", name, d.documentType)
-		}
+	for _, name := range sortedKeys(a.documents) {
+		a.convertDocument(name, a.documents[name])
+	}
+	return nil
+}
+
+func (a *Account) convertDocument(name string, d *exportedDocument) {
+	switch {
+	case d.documentType == "":
+		a.skipUnexported("the document "+name, "get-document")
+	case d.isRunnable() && definition.BuiltIn(name):
+		a.skip(`"fleet document ls --built-in" shows whether fleet has it`, "the document %s: its name is reserved for built-in documents", name)
+	case d.isRunnable():
+		a.importVersion(name, d.defaultVersion)
+		about := title(folder.DocumentType(d.versions[d.defaultVersion].content), name)
+		a.differs(about, "", fieldNotes("CreateDocument", model.CreateDocumentRequest{TargetType: d.targetType})...)
+	case d.documentType == "Session":
+		a.convertSessionDocument(name, d.versions[d.defaultVersion].content)
+	case d.documentType == "ChangeCalendar":
+		a.convertCalendar(name, d.versions[d.defaultVersion].content)
+	case d.documentType == "Package":
+		a.skip("store it with: fleet package put", "the package %s: the export does not contain its archives", name)
+	default:
+		a.skip("rewrite it as a Command document or a script", "the document %s: fleet has no type %s", name, d.documentType)
 	}
 }
 
@@ -68,23 +123,20 @@ func (a *Account) convertSessionDocument(name string, content []byte) {
 		return
 	}
 
-	for _, warning := range parsed.Warnings {
-		a.warn("see docs/automate/aws-documents.md", "%s:%s", name, warning)
-	}
+	a.differs(title(definition.SessionDocument, name), "see docs/automate/aws-documents.md", prefixed(name+":", parsed.Warnings)...)
 	item := &folder.Item{Type: definition.SessionDocument, Name: name, Content: content}
 	a.SessionDocuments = append(a.SessionDocuments, item)
 }
 
-func (a *Account) convertCalendar(name string, content []byte, now time.Time) {
-	freeze, notes, err := ssmdocuments.ConvertCalendar(string(content), now)
+func (a *Account) convertCalendar(name string, content []byte) {
+	freeze, notes, err := ssmdocuments.ConvertCalendar(string(content), a.now)
 	if err != nil {
 		a.skip("create its freezes with: fleet freeze put", "the calendar %s: %v", name, err)
 		return
 	}
 
-	a.warn("to limit it, add Windows to its file", "%s: %s", name, ssmdocuments.CalendarScopeNote)
-	for _, note := range notes {
-		a.warn("", "the calendar %s: %s", name, note)
-	}
+	about := title(fleet.FreezeType, name)
+	a.differs(about, "to limit it, add Windows to its file", ssmdocuments.CalendarScopeNote)
+	a.differs(about, "", notes...)
 	a.into.AddConverted(fleet.FreezeType, name, folder.FormatFreeze(freeze))
 }

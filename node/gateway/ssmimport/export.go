@@ -5,6 +5,7 @@ package ssmimport
 import (
 	"cmp"
 	"encoding/json"
+	"time"
 
 	"fleet/node/document"
 	"fleet/node/gateway/model"
@@ -38,6 +39,27 @@ func entry[T any](all map[string]*T, id string) *T {
 	return all[id]
 }
 
+// A timestamp is in seconds since 1970. The AWS CLI prints a number or ISO 8601, depending on its
+// version and settings.
+type timestamp int64
+
+func (t *timestamp) UnmarshalJSON(text []byte) error {
+	var seconds float64
+	if json.Unmarshal(text, &seconds) == nil {
+		*t = timestamp(seconds)
+		return nil
+	}
+
+	var iso time.Time
+	if err := json.Unmarshal(text, &iso); err != nil {
+		return err
+	}
+	*t = timestamp(iso.Unix())
+	return nil
+}
+
+func (t timestamp) Time() time.Time { return time.Unix(int64(t), 0).UTC() }
+
 // output has the fields by which all supported outputs are recognized. It avoids the model's types
 // with timestamps, whose format depends on the CLI's version and settings.
 type output struct {
@@ -45,17 +67,24 @@ type output struct {
 	NextToken string
 
 	// These are in the outputs that describe one object.
-	Name, DocumentType, Content        string
-	BaselineId, WindowId, WindowTaskId string
-	AssociationDescription             *exportedAssociation
+	Name, DocumentType, DocumentVersion, Content string
+	AttachmentsContent                           []struct{ Name string }
+	Document                                     *struct{ Name, DefaultVersion, LatestVersion, TargetType string }
+	BaselineId, WindowId, WindowTaskId           string
+	NextExecutionTime                            string
+	AssociationDescription                       *exportedAssociation
 
 	// These are listings.
-	DocumentIdentifiers   []struct{ Name string }
-	BaselineIdentities    []model.PatchBaselineIdentity
-	Mappings              []model.PatchGroupPatchBaselineMapping
-	WindowIdentities      []struct{ WindowId, Name string }
-	Targets               []model.MaintenanceWindowTarget
-	Tasks                 []model.MaintenanceWindowTask
+	DocumentIdentifiers []struct{ Name string }
+	BaselineIdentities  []model.PatchBaselineIdentity
+	Mappings            []model.PatchGroupPatchBaselineMapping
+	WindowIdentities    []struct{ WindowId, Name string }
+	Targets             []model.MaintenanceWindowTarget
+	Tasks               []model.MaintenanceWindowTask
+	WindowExecutions    []struct {
+		WindowId  string
+		StartTime timestamp
+	}
 	Associations          []struct{ AssociationId, AssociationName string }
 	ResourceDataSyncItems []struct{ SyncName string }
 	ActivationList        []struct{ ActivationId string }
@@ -74,14 +103,19 @@ func (a *Account) read(source string, text []byte) (claimed bool, _ error) {
 
 	switch {
 	case out.DocumentType != "" && out.Name != "":
-		d := &exportedDocument{source: source, documentType: out.DocumentType, content: []byte(out.Content)}
-		return !d.isRunnable(), a.addDocument(document.NameOf(out.Name), d)
+		return true, a.addVersion(source, &out)
+	case out.Document != nil && out.Document.Name != "":
+		d := entry(a.documents, document.NameOf(out.Document.Name))
+		d.defaultVersion = out.Document.DefaultVersion
+		d.latestVersion = out.Document.LatestVersion
+		d.targetType = out.Document.TargetType
 	case out.WindowTaskId != "":
 		return true, json.Unmarshal(text, a.window(out.WindowId).task(out.WindowTaskId))
 	case out.WindowId != "":
 		w := a.window(out.WindowId)
 		w.name = out.Name
 		w.details = text
+		w.nextRun = out.NextExecutionTime
 	case out.BaselineId != "" && out.Name != "":
 		b := a.baseline(out.BaselineId)
 		b.name = out.Name
@@ -135,6 +169,11 @@ func (a *Account) readListing(out *output) bool {
 		// This listing omits TaskInvocationParameters, so it is not enough to import a task.
 		for _, listed := range out.Tasks {
 			a.window(listed.WindowId).task(listed.WindowTaskId).Name = listed.Name
+		}
+	case out.WindowExecutions != nil:
+		for _, listed := range out.WindowExecutions {
+			w := a.window(listed.WindowId)
+			w.lastRun = max(w.lastRun, listed.StartTime)
 		}
 
 	case out.Associations != nil:

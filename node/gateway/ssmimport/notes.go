@@ -1,72 +1,44 @@
 package ssmimport
 
-// Tasks and associations refer to documents, hosts and AWS services that the fleet may not have.
+// This file reports the fields of exported objects that have no effect in a fleet.
 
 import (
-	"fmt"
+	"slices"
 
-	"fleet/node/fleet"
-	"fleet/node/gateway/objects"
+	"fleet/node/gateway/fields"
 	"fleet/node/gateway/shapes"
-	"fleet/node/operator/definitions"
-	"fleet/node/spec/commandbuild"
-	"fleet/node/spec/definition"
-	"fleet/node/spec/folder"
+	"fleet/node/spec/notification"
 )
 
-// adoptDocument checks a reference, unless it is empty, and removes its version number, because
-// versions restart at 1 in the fleet. what describes the task or association that has it.
-func (a *Account) adoptDocument(what string, reference *string) error {
-	if *reference == "" {
-		return nil
-	}
-	name, version := fleet.CutSelector(*reference)
-	if err := a.checkDocument(name); err != nil {
-		return err
-	}
+// fieldNotes returns the warnings that an operation of the gateway would give for the fields of an exported
+// object, and one for each field that it would reject.
+func fieldNotes(operation string, exported any) []string {
+	support := fields.Of(operation)
+	values := shapes.Convert[map[string]any](exported)
 
-	if objects.IsVersionNumber(version) {
-		*reference = name
-		a.warn("check that it works with that version",
-			"%s uses the fleet's default version of %s, instead of SSM's version %s", what, name, version)
-	}
-	return nil
-}
-
-// checkDocument fails if a task or association names a document that the fleet will not have. A
-// single such reference would keep the whole folder from being applied.
-func (a *Account) checkDocument(name string) error {
-	if definition.BuiltIn(name) {
-		_, err := commandbuild.BuiltInDocument(name)
-		return err
-	}
-
-	d := a.documents[name]
-	if d == nil || !d.isRunnable() {
-		return fmt.Errorf("its document %s is not in the export", name)
-	}
-	if definitions.Check(folder.DocumentType(d.content), name, d.content, nil) != nil {
-		return fmt.Errorf("its document %s was not imported", name) // the document's own note has the reason
-	}
-	return nil
-}
-
-// warnOfNamedHosts warns of instance IDs and resource groups, which exist only in AWS.
-func (a *Account) warnOfNamedHosts(what string, targets ...fleet.WindowTarget) {
-	for _, target := range targets {
-		if len(target.Nodes) > 0 {
-			a.warn("before you apply the folder, replace instance IDs with host names, and save each @GROUP as a target",
-				"%s selects %s", what, folder.Sample(target.Nodes))
+	notes := support.Warnings(values)
+	for _, path := range support.Rejected {
+		if shapes.IsSet(values, path) {
+			notes = append(notes, path+" is not supported, and is omitted")
 		}
 	}
+	return notes
 }
 
-// skipFields reports each of the dotted paths at which an exported object has a value.
-func (a *Account) skipFields(what string, exported any, paths []string) {
-	fields := shapes.Convert[map[string]any](exported)
-	for _, path := range paths {
-		if shapes.IsSet(fields, path) {
-			a.skip("see docs/start/migrating.md", "%s of %s: its file has no such setting", path, what)
-		}
+// noteDestinations reports the buckets, topics and log groups of a job as the gateway does, for a fleet
+// without notifications. prefix starts each text.
+func (a *Account) noteDestinations(about, prefix string, d notification.Destinations) {
+	const recurs = false // it matters only once a notification exists
+	for _, gap := range d.Gaps(nil, recurs) {
+		a.differs(about, gap.Remedy, prefix+gap.Destination+" "+gap.Reason)
 	}
+}
+
+// prefixed returns a copy of texts, each starting with prefix.
+func prefixed(prefix string, texts []string) []string {
+	texts = slices.Clone(texts)
+	for i := range texts {
+		texts[i] = prefix + texts[i]
+	}
+	return texts
 }

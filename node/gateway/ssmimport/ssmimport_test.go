@@ -3,6 +3,7 @@ package ssmimport
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -27,6 +28,14 @@ const (
 		"TaskInvocationParameters": {"RunCommand": {"Parameters": {"Operation": ["Install"]}}}}`
 
 	tidy     = `{"schemaVersion": "2.2", "mainSteps": [{"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["true"]}}]}`
+	runsJob1 = `{"schemaVersion": "2.2", "description": "Größe", "mainSteps": [{"action": "aws:runDocument", "name": "a", ` +
+		`"inputs": {"documentType": "SSMDocument", "documentPath": "Job:1"}}]}`
+	pythonInputs   = "Runtime: python3.11\n      Handler: run\n      Script: 'def run(event, context): pass'"
+	bucket         = `"OutputLocation": {"S3Location": {"OutputS3BucketName": "logs"}}`
+	debianBaseline = `{"BaselineId": "pb-3", "Name": "debian", "OperatingSystem": "DEBIAN",
+		"ApprovalRules": {"PatchRules": [{"ApproveAfterDays": 7, "PatchFilterGroup": {"PatchFilters": [{"Key": "PRIORITY", "Values": ["*"]}]}}]},
+		"Sources": [{"Name": "mirror", "Products": ["Debian12"], "Configuration": "deb https://mirror.example.com/debian bookworm main"}]}`
+
 	calendar = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20301224T000000Z\nDTEND:20301227T000000Z\nEND:VEVENT\nEND:VCALENDAR\n"
 )
 
@@ -34,6 +43,27 @@ var now = time.Date(2030, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 func documentOutput(name, documentType, content string) string {
 	return fmt.Sprintf(`{"Name": %q, "DocumentType": %q, "Content": %q}`, name, documentType, content)
+}
+
+func script(command string) string { return strings.Replace(tidy, `"true"`, strconv.Quote(command), 1) }
+
+func jobVersion(n int) string {
+	return fmt.Sprintf(`{"Name": "Job", "DocumentType": "Command", "DocumentVersion": "%d", "Content": %q}`, n, script(fmt.Sprint("echo ", n)))
+}
+
+// withJob adds three versions of the document Job to an export.
+func withJob(files ...string) []string {
+	const described = `{"Document": {"Name": "Job", "DefaultVersion": "2", "LatestVersion": "3"}}`
+	return append(files, described, jobVersion(1), jobVersion(2), jobVersion(3))
+}
+
+func runbookOutput(name, action, inputs string) string {
+	content := fmt.Sprintf("schemaVersion: '0.3'\nmainSteps:\n  - name: a\n    action: %s\n    inputs:\n      %s\n", action, inputs)
+	return documentOutput(name, "Automation", content)
+}
+
+func parameterOutput(value string) string {
+	return fmt.Sprintf(`{"Parameters": [{"Name": "/app/url", "Type": "String", "Value": %q, "Version": 5}]}`, value)
 }
 
 func associationOutput(fields string) string {
@@ -59,41 +89,120 @@ var accounts = []struct {
 
 	{
 		"association",
-		[]string{documentOutput("tidy", "Command", tidy), associationOutput(`"Name": "tidy", "DocumentVersion": "7"`)},
-		[]string{"Document tidy", "Document: tidy\n", "Mode: ssm"}, "",
+		[]string{documentOutput("tidy", "Command", tidy), associationOutput(`"Name": "tidy", "LastExecutionDate": 1893450000.5`)},
+		[]string{"Document tidy", "Document: tidy\n", "Mode: ssm", "2029-12-31T22:20:00Z"}, "",
 	},
 	{"missing document", []string{associationOutput(`"Name": "tidy"`)}, nil, "its document tidy is not in the export"},
 	{"absent stock document", []string{associationOutput(`"Name": "AWS-ConfigureDocker"`)}, nil, "does not include"},
 	{"gated association", []string{associationOutput(`"Name": "AWS-Noop", "CalendarNames": ["a"]`)}, nil, "CalendarNames"},
-	{"omitted field", []string{associationOutput(`"Name": "AWS-Noop", "Duration": 2`)}, []string{"AWS-Noop"}, "Duration of"},
+	{"omitted field", []string{associationOutput(`"Name": "AWS-Noop", "Duration": 2`)}, []string{"AWS-Noop"}, ""},
+	{"bucket", []string{associationOutput(`"Name": "AWS-Noop", ` + bucket)}, []string{"OutputS3BucketName: logs"}, ""},
+
+	// Versions. In the source, version 2 of Job is the default, and 3 is the newest.
+	{"newest version", withJob(associationOutput(`"Name": "Job", "DocumentVersion": "$LATEST"`)), []string{"Document: Job-v3\n", "echo 3"}, ""},
+	{"old version", withJob(associationOutput(`"Name": "Job", "DocumentVersion": "1"`)), []string{"Document: Job-v1\n", "echo 1"}, ""},
+	{"default by number", withJob(associationOutput(`"Name": "Job", "DocumentVersion": "2"`)), []string{"Document: Job\n", "echo 2"}, ""},
+	{"missing version", withJob(associationOutput(`"Name": "Job", "DocumentVersion": "7"`)), []string{"echo 2"}, "version 7 is not in the export"},
+	{"export of 0.5.0", []string{jobVersion(2), associationOutput(`"Name": "Job", "DocumentVersion": "$LATEST"`)}, []string{"echo 2"}, "newest"},
+	{
+		"version in a step",
+		withJob(runbookOutput("Outer", "aws:runCommand", "DocumentName: Job # why\n      DocumentVersion: 1\n      InstanceIds: [web1]")),
+		[]string{`DocumentName: "Job-v1" # why`, `DocumentVersion: "$DEFAULT"`, "echo 1"}, "",
+	},
+	{
+		"version in a nested document", withJob(documentOutput("Outer", "Command", runsJob1)),
+		[]string{`"description": "Größe", `, `"documentPath": "Job-v1"}`, "echo 1"}, "",
+	},
+	{
+		"version from a parameter",
+		withJob(runbookOutput("Outer", "aws:runCommand", "DocumentName: Job\n      DocumentVersion: '{{ssm:/v}}'\n      InstanceIds: [web1]")),
+		[]string{"echo 2"}, "other numbers",
+	},
+	{
+		"version of a stored parameter",
+		[]string{parameterOutput("new"), documentOutput("Job", "Command", script("echo {{ssm:/app/url:1}}")), associationOutput(`"Name": "Job"`)},
+		[]string{"Document Job"}, "/app/url:1",
+	},
+
+	// Each of these would keep the folder from being applied.
+	{"expired window", []string{strings.Replace(nightly, `"Cutoff"`, `"EndDate": "2029-01-01T00:00:00Z", "Cutoff"`, 1)}, nil, "never run"},
+	{"past window", []string{strings.Replace(nightly, "rate(1 day)", "at(2029-01-01T02:00:00)", 1)}, nil, "never run"},
+	{"tag value with a comma", []string{nightly, strings.Replace(targetList, `["web"]`, `["a,b"]`, 1), patchTask}, nil, "a,b"},
+	{"non-ASCII tag value", []string{nightly, strings.Replace(targetList, `["web"]`, `["München"]`, 1), patchTask}, nil, "München"},
+	{"instance ID", []string{strings.Replace(associationOutput(`"Name": "AWS-Noop"`), `"*"`, `"i-0123456789abcdef0"`, 1)}, nil, "i-0123"},
+	{"missing child", []string{runbookOutput("Outer", "aws:executeAutomation", "DocumentName: Inner")}, nil, "runbook Inner"},
+	{"script without a host", []string{runbookOutput("Outer", "aws:executeScript", pythonInputs)}, nil, "script-host"},
+	{"unknown parameter", withJob(associationOutput(`"Name": "Job", "Parameters": {"Old": ["x"]}`)), []string{"echo 2"}, "Old"},
+	{
+		"installation that is cancelled",
+		[]string{nightly, targetList, strings.Replace(patchTask, `"MaxErrors"`, `"CutoffBehavior": "CANCEL_TASK", "MaxErrors"`, 1)},
+		nil, "CutoffBehavior",
+	},
+
+	{"reserved name", []string{strings.Replace(baseline, `"ours"`, `"amazon-linux"`, 1)}, []string{"Baseline _amazon-linux"}, ""},
+	{"repositories and delays", []string{debianBaseline}, []string{`"ApproveAfterDays": 0`}, ""},
 
 	{"calendar", []string{documentOutput("holidays", "ChangeCalendar", calendar)}, []string{"Freeze holidays", "2030-12-24"}, ""},
 	{"package", []string{documentOutput("agent", "Package", "{}")}, nil, "the package agent"},
 	{"empty listings", []string{`{"Tasks": []}`, `{"Targets": []}`, `{"Mappings": []}`}, nil, ""},
 }
 
-func importFiles(files ...string) (*folder.Import, error) {
+// convertFiles reads and converts an export for the folder dir.
+func convertFiles(dir string, files ...string) (*Account, *folder.Import, error) {
 	im := new(folder.Import)
-	account := New(im)
+	account, err := New(im, dir, now)
+	if err != nil {
+		return nil, nil, err
+	}
 	for i, text := range files {
 		im.File(fmt.Sprint(i, ".json"), []byte(text))
 	}
-	return im, account.Convert(now)
+	return account, im, account.Convert()
+}
+
+// importInto imports an export as the CLI does.
+func importInto(t *testing.T, dir string, files ...string) *Summary {
+	t.Helper()
+	account, im, err := convertFiles(dir, files...)
+	testcheck.NoError(t, err)
+	edit, err := folders.PlanImport(im, dir)
+	testcheck.NoError(t, err)
+
+	account.Merge(edit)
+	_, err = edit.Folder.Write(edit.Items, edit.Remove)
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, account.Save())
+	return account.Summary()
+}
+
+// folderText returns the key and content of each definition that "fleet apply" would read.
+func folderText(t *testing.T, dir string) string {
+	t.Helper()
+	items, err := folder.Read(dir)
+	testcheck.NoError(t, err)
+
+	var text strings.Builder
+	for _, item := range items {
+		fmt.Fprintf(&text, "%s\n%s", item.Key(), item.Content)
+	}
+	return text.String()
 }
 
 // planImport returns the text of all definitions, and the notes about what was left out.
 func planImport(t *testing.T, files []string) (string, []folder.Note) {
 	t.Helper()
-	im, err := importFiles(files...)
-	testcheck.NoError(t, err)
-	edit, err := folders.PlanImport(im, t.TempDir())
-	testcheck.NoError(t, err)
+	dir := t.TempDir()
+	left := importInto(t, dir, files...).Left
+	return folderText(t, dir), left[:len(left)-1] // the last note is in every summary
+}
 
-	var text strings.Builder
-	for _, item := range edit.Items {
-		fmt.Fprintf(&text, "%s\n%s", item.Key(), item.Content)
+func wantIn(t *testing.T, what string, got any, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(fmt.Sprint(got), part) {
+			t.Errorf("%s: got\n%v\nwant it to contain %q", what, got, part)
+		}
 	}
-	return text.String(), im.Left
 }
 
 // In SSM's service model, only PatchBaselineIdentity has DefaultBaseline, and only
@@ -128,9 +237,56 @@ func TestConvert(t *testing.T) {
 	}
 }
 
+// A window's next run must be the one that SSM has announced, however long ago that was exported.
+func TestNextRunOfAWindow(t *testing.T) {
+	const lastRuns = `{"WindowExecutions": [{"WindowId": "mw-1", "StartTime": "2029-12-20T01:30:04.5+00:00"},
+		{"WindowId": "mw-1", "StartTime": "2029-12-01T09:00:00+00:00"}]}`
+	with := func(fields string) string { return strings.Replace(nightly, `"Cutoff"`, fields+`, "Cutoff"`, 1) }
+	cron := strings.NewReplacer("rate(1 day)", "cron(0 2 * * ? *)")
+
+	for name, test := range map[string]struct {
+		files []string
+		want  string // in the run, or else in a difference
+	}{
+		"rate":           {[]string{with(`"NextExecutionTime": "2030-01-01T01:30Z"`)}, "2030-01-01 01:30:00"},
+		"old export":     {[]string{with(`"NextExecutionTime": "2029-12-24T01:30Z"`)}, "2030-01-01 01:30:00"},
+		"moved since":    {[]string{with(`"StartDate": "2029-01-01T09:00:00Z", "NextExecutionTime": "2030-01-01T01:30Z"`)}, "2030-01-01 01:30:00"},
+		"disabled":       {[]string{with(`"Enabled": false`), lastRuns}, "2030-01-01 01:30:00 +0000 UTC paused"},
+		"no evidence":    {[]string{with(`"Enabled": false`)}, "counts from when you apply"},
+		"cron disagrees": {[]string{cron.Replace(with(`"NextExecutionTime": "2030-01-01T03:00Z"`))}, "SSM's next run is at 2030-01-01 03:00"},
+		"in a freeze": {
+			[]string{with(`"StartDate": "2030-12-25T01:30Z"`), documentOutput("holidays", "ChangeCalendar", calendar)},
+			"skipped by the freeze holidays",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			summary := importInto(t, t.TempDir(), test.files...)
+
+			wantIn(t, "runs and differences", fmt.Sprint(summary.Runs, summary.Different), test.want)
+		})
+	}
+}
+
+// The summary has the warnings that the gateway gives for the same objects, and only the rest counts as the same.
+func TestDifferencesComeFromTheGateway(t *testing.T) {
+	withParameter := strings.Replace(script("mkdir {{ Dir }}"), `"mainSteps"`, `"parameters": {"Dir": {"type": "String"}}, "mainSteps"`, 1)
+	files := []string{
+		documentOutput("Job", "Command", withParameter), associationOutput(`"Name": "Job", "Duration": 2, "Parameters": {"Dir": ["bk-$(date +%F)"]}`),
+		nightly, targetList, strings.Replace(patchTask, `"MaxErrors"`, `"ServiceRoleArn": "arn:aws:iam::1:role/x", "MaxErrors"`, 1),
+		debianBaseline,
+	}
+
+	summary := importInto(t, t.TempDir(), files...)
+
+	wantIn(t, "differences", summary.Different, "the value of {{ Dir }}", "Duration", "ServiceRoleArn", "reboots", "Sources", "ApproveAfterDays")
+	if want := []string{"documents: Job"}; !slices.Equal(summary.Same, want) {
+		t.Errorf("the same as in SSM: got %q, want %q", summary.Same, want)
+	}
+}
+
 func TestDefaultsOfTwoRegionsConflict(t *testing.T) {
 	otherRegion := strings.NewReplacer("pb-1", "pb-9")
-	_, err := importFiles(baseline, baselineList, otherRegion.Replace(baseline), otherRegion.Replace(baselineList))
+	_, _, err := convertFiles(t.TempDir(), baseline, baselineList, otherRegion.Replace(baseline), otherRegion.Replace(baselineList))
 	if err == nil {
 		t.Error("two default baselines for one system were imported")
 	}
@@ -142,7 +298,7 @@ func FuzzConvert(f *testing.F) {
 		f.Add(strings.Join(account.files, separator))
 	}
 	f.Fuzz(func(t *testing.T, files string) {
-		im, err := importFiles(strings.Split(files, separator)...)
+		_, im, err := convertFiles("", strings.Split(files, separator)...)
 		if err != nil {
 			return
 		}

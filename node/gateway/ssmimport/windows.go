@@ -2,29 +2,24 @@ package ssmimport
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/ssmwindows"
 	"fleet/node/gateway/targeting"
 	"fleet/node/spec/folder"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
 )
 
 const nextEditWindow = "add a replacement to the window's file (docs/automate/maintenance-windows.md)"
-
-// omittedTaskFields have no place in a window's file.
-var omittedTaskFields = []string{
-	"AlarmConfiguration",
-	"LoggingInfo",
-	"TaskInvocationParameters.RunCommand.OutputS3BucketName",
-	"TaskInvocationParameters.RunCommand.NotificationConfig",
-	"TaskInvocationParameters.RunCommand.CloudWatchOutputConfig",
-	"TaskInvocationParameters.RunCommand.DocumentHash",
-}
 
 type exportedTask = model.GetMaintenanceWindowTaskResult
 
@@ -33,9 +28,22 @@ type exportedWindow struct {
 	details []byte // from get-maintenance-window
 	targets map[string]model.MaintenanceWindowTarget
 	tasks   map[string]*exportedTask // one that was only listed has no TaskType
+
+	nextRun string    // its NextExecutionTime, which a disabled window lacks
+	lastRun timestamp // may be 0
 }
 
 func (w *exportedWindow) task(id string) *exportedTask { return entry(w.tasks, id) }
+
+// A windowConversion builds the file of one window.
+type windowConversion struct {
+	*Account
+	exported *exportedWindow
+	file     *folder.WindowFile
+	about    string // its title
+
+	targetNames map[string]string // by AWS's ID
+}
 
 func (a *Account) convertWindows() {
 	for _, id := range sortedKeys(a.windows) {
@@ -51,76 +59,112 @@ func (a *Account) convertWindows() {
 			continue
 		}
 
-		targetNames := a.addTargets(&file.Window, exported)
-		a.addTasks(&file.Window, exported, targetNames)
-		switch {
-		case len(exported.tasks) == 0:
-			a.warn(nextImport("get-maintenance-window-task"), "the export has no tasks for the window %s", exported.name)
-		case len(file.Window.Tasks) < len(exported.tasks):
-			// The other tasks may depend on the missing one, which could drain or back up their hosts.
-			file.Paused = true
-			a.warn("complete its file, and then remove Paused", "the window %s is paused, because it lacks a task", exported.name)
+		timeErr := file.KeepNextRun(exported.nextRun)
+		if _, err := window.CalendarOf(&file.Window, a.now); err != nil {
+			a.skip("if it should still run, give it a future time in AWS", "the window %s would never run: %v", exported.name, err)
+			continue
 		}
+
+		name := a.uniqueName(fleet.WindowType, id, exported.name)
+		c := &windowConversion{Account: a, exported: exported, file: file, about: title(fleet.WindowType, name), targetNames: map[string]string{}}
+		if err := errors.Join(timeErr, c.keepRate()); err != nil {
+			a.differs(c.about, "set Schedule or StartDate in its file", err.Error())
+		}
+		c.addTargets()
+		c.addTasks()
 
 		file.Name = "" // the file's name states it
-		a.into.AddConverted(fleet.WindowType, a.uniqueName(fleet.WindowType, exported.name), file.Format())
+		a.into.AddConverted(fleet.WindowType, name, file.Format())
 	}
 }
 
-// addTargets adds the exported targets to w, and returns their names by AWS's ID.
-func (a *Account) addTargets(w *fleet.Window, exported *exportedWindow) map[string]string {
-	names := map[string]string{}
-	for _, id := range sortedKeys(exported.targets) {
-		registered := exported.targets[id]
-		what := fmt.Sprintf("the target %s of the window %s", cmp.Or(registered.Name, id), exported.name)
+// keepRate makes a rate(...) without a next run count from its last one.
+func (c *windowConversion) keepRate() error {
+	if !c.file.HasFloatingRate() {
+		return nil
+	}
+	if c.exported.lastRun == 0 {
+		return errors.New("the export has neither its next run nor its last, so its rate counts from when you apply it")
+	}
+
+	// A run starts a few seconds after it is due.
+	c.file.Window.StartDate = c.exported.lastRun.Time().Truncate(time.Minute).Format(time.RFC3339)
+	return nil
+}
+
+func (c *windowConversion) addTargets() {
+	for _, id := range sortedKeys(c.exported.targets) {
+		registered := c.exported.targets[id]
 		target, err := targeting.FromSSM(registered.Targets)
 		if err != nil {
-			a.skip(nextEditWindow, "%s: %v", what, err)
+			c.skip(nextEditWindow, "the target %s of the window %s: %v", cmp.Or(registered.Name, id), c.exported.name, err)
 			continue
 		}
 
-		taken := slices.Collect(maps.Values(names))
+		taken := slices.Collect(maps.Values(c.targetNames))
 		target.Name = objects.FreeName(cmp.Or(registered.Name, "target"), taken)
-		names[id] = target.Name
-		w.Targets = append(w.Targets, target)
-		a.warnOfNamedHosts(what, target)
+		c.targetNames[id] = target.Name
+		c.file.Window.Targets = append(c.file.Window.Targets, target)
+		c.differs(c.about, "", prefixed("target "+target.Name+": ", fieldNotes("RegisterTargetWithMaintenanceWindow", registered))...)
 	}
-	return names
 }
 
-func (a *Account) addTasks(w *fleet.Window, exported *exportedWindow, targetNames map[string]string) {
-	var taken []string
-	for _, id := range sortedKeys(exported.tasks) {
-		registered := exported.tasks[id]
-		what := fmt.Sprintf("the task %s of the window %s", cmp.Or(registered.Name, id), exported.name)
+func (c *windowConversion) addTasks() {
+	for _, id := range sortedKeys(c.exported.tasks) {
+		registered := c.exported.tasks[id]
+		what := fmt.Sprintf("the task %s of the window %s", cmp.Or(registered.Name, id), c.exported.name)
 		if registered.TaskType == "" {
-			a.skipUnexported(what, "get-maintenance-window-task")
-			continue
+			c.skipUnexported(what, "get-maintenance-window-task")
+		} else if err := c.addTask(registered); err != nil {
+			c.skip(hintOr(err, nextEditWindow), "%s: %v", what, err)
 		}
-		task, err := a.convertTask(what, registered, targetNames)
-		if err != nil {
-			a.skip(nextEditWindow, "%s: %v", what, err)
-			continue
-		}
+	}
 
-		task.Name = objects.FreeName(task.Name, taken)
-		taken = append(taken, task.Name)
-		w.Tasks = append(w.Tasks, *task)
-		a.warnOfNamedHosts(what, task.Targets...)
-		a.skipFields(what, registered, omittedTaskFields)
+	switch {
+	case len(c.exported.tasks) == 0:
+		c.differs(c.about, nextImport("get-maintenance-window-task"), "the export has no tasks for it")
+	case len(c.file.Window.Tasks) < len(c.exported.tasks):
+		// The other tasks may depend on the missing one, which could drain or back up their hosts.
+		c.file.Paused = true
+		c.differs(c.about, "complete its file, and then remove Paused", "it is paused, because it lacks a task")
 	}
 }
 
-func (a *Account) convertTask(what string, exported *exportedTask, targetNames map[string]string) (*fleet.WindowTask, error) {
-	task, err := ssmwindows.ConvertTask(exported, targetNames)
+func (c *windowConversion) addTask(registered *exportedTask) error {
+	converted, err := ssmwindows.ConvertTask(registered, c.targetNames)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := a.adoptDocument(what, &task.Document); err != nil {
-		return nil, err
+	task := converted.Task
+	if err := c.adoptTask(&task.Document, &task.Runbook); err != nil {
+		return err
 	}
-	if err := a.adoptDocument(what, &task.Runbook); err != nil {
-		return nil, err
+
+	var taken []string
+	for _, earlier := range c.file.Window.Tasks {
+		taken = append(taken, earlier.Name)
 	}
-	return task, nil
+	task.Name = objects.FreeName(task.Name, taken)
+	c.file.Window.Tasks = append(c.file.Window.Tasks, *task)
+	c.addDestinations(task.Name, converted.Destinations)
+
+	notes := append(converted.Notes, fieldNotes("RegisterTaskWithMaintenanceWindow", registered)...)
+	if shapes.IsSet(shapes.Convert[any](registered), "TaskInvocationParameters.RunCommand.DocumentHash") {
+		notes = append(notes, "DocumentHash is omitted: applying the folder pins the document instead")
+	}
+	c.differs(c.about, "", prefixed(taskPrefix(task.Name), notes)...)
+	return nil
 }
+
+func (c *windowConversion) addDestinations(task string, d notification.Destinations) {
+	if shapes.Encode(d) == "{}" {
+		return
+	}
+	if c.file.Destinations == nil {
+		c.file.Destinations = folder.Destinations{}
+	}
+	c.file.Destinations[task] = d
+	c.noteDestinations(c.about, taskPrefix(task), d)
+}
+
+func taskPrefix(name string) string { return "task " + name + ": " }

@@ -51,10 +51,15 @@ func annotateNonSecurity(c *call.Call, ch *objects.Change, b *definition.Baselin
 	}
 
 	ch.Annotate(baselineNonSecurityField, strconv.FormatBool(enabled))
-	if !enabled && b.OperatingSystem != definition.Windows { // in SSM, the field is only for Linux
-		c.Warn("hosts install the ApprovedPatches of " + ch.Name +
-			" whether or not they are security updates, although " + baselineNonSecurityField + " is false")
+	c.Warn(nonSecurityNotes(ch.Name, b, enabled)...)
+}
+
+func nonSecurityNotes(name string, b *definition.Baseline, enabled bool) []string {
+	if enabled || len(b.Approved) == 0 || b.OperatingSystem == definition.Windows { // in SSM, the field is only for Linux
+		return nil
 	}
+	return []string{"hosts install the ApprovedPatches of " + name +
+		" whether or not they are security updates, although " + baselineNonSecurityField + " is false"}
 }
 
 // annotateInert stores the fields that hosts do not use. Those that the request omits are kept,
@@ -66,13 +71,17 @@ func annotateInert(c *call.Call, ch *objects.Change, sources []model.PatchSource
 	if replace || available != "" {
 		ch.Annotate(baselineAvailableField, available == "NON_COMPLIANT")
 	}
+	c.Warn(inertNotes(ch.Name, sources, available)...)
+}
 
+func inertNotes(name string, sources []model.PatchSource, available string) (notes []string) {
 	if len(sources) > 0 {
-		c.Warn("the " + baselineSourcesField + " of " + ch.Name + " have no effect: hosts get patches from their configured repositories")
+		notes = append(notes, "the "+baselineSourcesField+" of "+name+" have no effect: hosts get patches from their configured repositories")
 	}
 	if available == "NON_COMPLIANT" {
-		c.Warn("the " + baselineAvailableField + " of " + ch.Name + " has no effect: only approved patches affect compliance")
+		notes = append(notes, "the "+baselineAvailableField+" of "+name+" has no effect: only approved patches affect compliance")
 	}
+	return notes
 }
 
 // describeFilterGroup converts filters to SSM's form, in which no list is nil.

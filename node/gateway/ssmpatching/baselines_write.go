@@ -127,27 +127,37 @@ func deleteBaseline(
 	return &model.DeletePatchBaselineResult{BaselineId: objects.Baseline.WithoutARN(req.BaselineId)}, err
 }
 
-// overlayBaseline returns a baseline with the fields of the request in place of its own.
-func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baseline, error) {
-	// A baseline is stored in SSM's format, so the request parses as one without its other fields.
-	fields := maps.Clone(c.Fields)
+// parseBaselineFields reads the fields of a request or response. A baseline is stored in SSM's format, so
+// they parse as one, once those that it cannot have are deleted.
+func parseBaselineFields(fields map[string]any) (*definition.Baseline, error) {
 	for _, name := range []string{"ClientToken", "Tags", "Replace", baselineSourcesField} {
 		delete(fields, name)
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == nil }) // a field that is not set
+	return definition.ParseNewBaseline([]byte(shapes.Encode(fields)))
+}
+
+// ruleNotes returns the warnings about a baseline's rules and lists of patches.
+func ruleNotes(b *definition.Baseline) (notes []string) {
+	for _, flaw := range b.Flaws() {
+		notes = append(notes, flaw+"; hosts with this baseline will be unknown")
+	}
+	if b.DelaysUnlikeSSM() {
+		notes = append(notes, "hosts apply ApproveAfterDays and ApproveUntilDate, which SSM ignores for "+b.OperatingSystem+
+			": patches are not missing until then")
+	}
+	return notes
+}
+
+// overlayBaseline returns a baseline with the fields of the request in place of its own.
+func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baseline, error) {
+	fields := maps.Clone(c.Fields)
 	fields["OperatingSystem"] = old.OperatingSystem
-	sent, err := definition.ParseNewBaseline([]byte(shapes.Encode(fields)))
+	sent, err := parseBaselineFields(fields)
 	if err != nil {
 		return nil, err
 	}
-
-	for _, flaw := range sent.Flaws() {
-		c.Warn(flaw + "; hosts with this baseline will be unknown")
-	}
-	if sent.DelaysUnlikeSSM() {
-		c.Warn("hosts apply ApproveAfterDays and ApproveUntilDate, which SSM ignores for " + sent.OperatingSystem +
-			": patches are not missing until then")
-	}
+	c.Warn(ruleNotes(sent)...)
 
 	next := old
 	if c.Has("Description") {

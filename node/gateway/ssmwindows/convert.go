@@ -10,12 +10,32 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/runspec"
 	"fleet/node/gateway/targeting"
+	"fleet/node/spec/notification"
 	"fleet/node/ssm"
 )
 
+// A ConvertedTask comes with those warnings of RegisterTaskWithMaintenanceWindow that need no document.
+type ConvertedTask struct {
+	Task         *fleet.WindowTask
+	Destinations notification.Destinations
+	Notes        []string
+}
+
 // ConvertTask translates a task that was exported from AWS. It does not contact a fleet, so hosts
 // are not resolved and documents are not pinned. targetNames has the window's targets, by AWS's ID.
-func ConvertTask(exported *model.GetMaintenanceWindowTaskResult, targetNames map[string]string) (*fleet.WindowTask, error) {
+func ConvertTask(exported *model.GetMaintenanceWindowTaskResult, targetNames map[string]string) (*ConvertedTask, error) {
+	t, err := convertTask(exported, targetNames)
+	if err != nil {
+		return nil, err
+	}
+
+	reference, parameters := runspec.CommandOf(t)
+	name, _ := fleet.CutSelector(reference)
+	notes := append(taskNotes(t, exported), runspec.PatchNotes(name, parameters)...)
+	return &ConvertedTask{Task: t, Destinations: taskDestinations(t, exported), Notes: notes}, nil
+}
+
+func convertTask(exported *model.GetMaintenanceWindowTaskResult, targetNames map[string]string) (*fleet.WindowTask, error) {
 	if exported.TaskType != typeRunCommand && exported.TaskType != typeAutomation {
 		return nil, awserr.Unsupported("the task type %s", exported.TaskType)
 	}

@@ -57,6 +57,7 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 		return taskAction{}, err
 	}
 	runspec.WarnOfPins(c, oldPins, t.Pinned, t.FollowDocuments)
+	c.Warn(runspec.ValueNotes(definitions.Store(ctx, c.API), t)...)
 
 	_, parameters := runspec.CommandOf(t)
 	runspec.WarnOfPatchDefaults(c, name, parameters)

@@ -132,10 +132,7 @@ func setWindowTask(
 	t.MaxConcurrency = to.MaxConcurrency
 	t.MaxErrors = to.MaxErrors
 	t.CutoffBehavior = to.CutoffBehavior
-	if t.Runbook != "" && t.CutoffBehavior == fleet.CancelTask {
-		c.Warn("unlike in SSM, " + fleet.CancelTask + " stops running runbooks at the cutoff; " +
-			"with " + fleet.ContinueTask + " they finish, and no new ones start")
-	}
+	c.Warn(taskNotes(t, to)...)
 
 	note.Name = to.Name
 	note.Description = to.Description
@@ -171,18 +168,31 @@ func setTaskTargets(
 	return nil
 }
 
-// annotateTaskDestinations stores where a task's output and notifications go. A bucket in the
-// task's options takes precedence over LoggingInfo.
-func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmTask) error {
-	run := *runCommandOf(to.TaskInvocationParameters)
-	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
-		c.Warn("LoggingInfo has no effect on a task that runs a runbook")
-	} else if l != nil && run.OutputS3BucketName == "" {
-		run.OutputS3BucketName, run.OutputS3KeyPrefix = l.S3BucketName, l.S3KeyPrefix
+// taskNotes returns the warnings about the options of t, which was translated from sent.
+func taskNotes(t *fleet.WindowTask, sent *ssmTask) (notes []string) {
+	if t.Runbook != "" && t.CutoffBehavior == fleet.CancelTask {
+		notes = append(notes, "unlike in SSM, "+fleet.CancelTask+" stops running runbooks at the cutoff; "+
+			"with "+fleet.ContinueTask+" they finish, and no new ones start")
 	}
+	if t.Runbook != "" && sent.LoggingInfo != nil {
+		notes = append(notes, "LoggingInfo has no effect on a task that runs a runbook")
+	}
+	return notes
+}
 
+// taskDestinations returns where a task's output and notifications go. A bucket in the task's options
+// takes precedence over LoggingInfo.
+func taskDestinations(t *fleet.WindowTask, sent *ssmTask) notification.Destinations {
+	d := shapes.Convert[notification.Destinations](runCommandOf(sent.TaskInvocationParameters))
+	if l := sent.LoggingInfo; l != nil && t.Runbook == "" && d.OutputS3BucketName == "" {
+		d.OutputS3BucketName, d.OutputS3KeyPrefix = l.S3BucketName, l.S3KeyPrefix
+	}
+	return d
+}
+
+func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmTask) error {
 	const recurs = false // true only for associations, which hosts run on their own schedule
-	destinations, err := runspec.DestinationsOf(ctx, c, run, recurs)
+	destinations, err := runspec.DestinationsOf(ctx, c, taskDestinations(t, to), recurs)
 	if err != nil {
 		return err
 	}

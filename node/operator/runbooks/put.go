@@ -148,7 +148,7 @@ func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.
 	if err != nil {
 		return nil, err
 	}
-	if host == "" && slices.ContainsFunc(rb.Steps, needsHost) {
+	if host == "" && NeedsHost(rb) {
 		host, err = defaultHost(ctx, api)
 		if err != nil {
 			return nil, err
@@ -220,6 +220,23 @@ func defaultHost(ctx context.Context, api *client.Client) (string, error) {
 		return "", err
 	}
 	return hostOf(ctx, api, "@"+DefaultHostTarget, nil)
+}
+
+// NeedsHost reports whether a runbook can be stored only with a host for its scripts and webhooks.
+func NeedsHost(rb *runbook.Runbook) bool { return slices.ContainsFunc(rb.Steps, needsHost) }
+
+// CheckReferences fails if store lacks a document or runbook that the named runbook runs.
+func CheckReferences(store commandbuild.Store, name string, rb *runbook.Runbook) error {
+	for _, ref := range rb.References() {
+		asked := document.NameOf(ref.Name)
+		if ref.Type == fleet.RunbookType && asked == name {
+			continue
+		}
+		if err := pinReference(store, runbook.Pins{}, ref.Type, asked); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // needsHost reports whether a step runs on the runbook's host.

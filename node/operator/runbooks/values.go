@@ -10,6 +10,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm/entry"
@@ -18,7 +19,16 @@ import (
 // ValueNotes warns of the parameter values of a run that a step passes to a script as data, where SSM
 // would interpret them. It skips what it cannot read or evaluate, because the run reports that.
 func ValueNotes(ctx context.Context, api *client.Client, reference string, parameters map[string][]string) (notes []string) {
-	_, rb, err := Content(ctx, api, reference)
+	return ValueNotesWith(definitions.Store(ctx, api), reference, parameters)
+}
+
+// ValueNotesWith is ValueNotes with documents and runbooks from store.
+func ValueNotesWith(store commandbuild.Store, reference string, parameters map[string][]string) (notes []string) {
+	stored, err := store.Find(fleet.RunbookType, reference)
+	if err != nil {
+		return nil
+	}
+	rb, err := runbook.Parse(stored.Bytes())
 	if err != nil {
 		return nil
 	}
@@ -32,7 +42,7 @@ func ValueNotes(ctx context.Context, api *client.Client, reference string, param
 		if err != nil {
 			continue
 		}
-		for _, note := range commandNotes(ctx, api, command) {
+		for _, note := range commandNotes(store, command) {
 			notes = append(notes, "step "+s.Name+": "+note)
 		}
 	}
@@ -65,7 +75,7 @@ func scopeBeforeRun(rb *runbook.Runbook, parameters map[string][]string) runbook
 }
 
 // commandNotes returns the notes that sending a step's command directly would print.
-func commandNotes(ctx context.Context, api *client.Client, command *runbook.Command) (notes []string) {
+func commandNotes(store commandbuild.Store, command *runbook.Command) (notes []string) {
 	if command.Script != nil {
 		for _, name := range command.Script.SyntaxAsData() {
 			notes = append(notes, fmt.Sprintf(
@@ -77,7 +87,7 @@ func commandNotes(ctx context.Context, api *client.Client, command *runbook.Comm
 		return nil
 	}
 
-	stored, err := definitions.Find(ctx, api, entry.DocumentType, command.Task.Document)
+	stored, err := store.Find(entry.DocumentType, command.Task.Document)
 	if err != nil {
 		return nil // the runbook's owner may be able to read more than the caller
 	}

@@ -6,9 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
+	"fleet/node/spec/window"
 )
 
 // This file imports the output of "aws ssm" and reports what fleet does not carry over.
@@ -270,10 +272,53 @@ func isAWSWindow(tree *value) bool {
 	return get(tree, "kind") == nil && strings.HasPrefix(field(tree, "WindowId"), "mw-") && get(tree, "Duration") != nil
 }
 
-func (im *Import) importAWSWindow(source string, text []byte) error {
+// HasFloatingRate reports whether the window has a rate(...) that counts from when it is stored.
+func (f *WindowFile) HasFloatingRate() bool { return f.hasRate() && f.Window.StartDate == "" }
+
+func (f *WindowFile) hasRate() bool {
+	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(f.Window.Schedule)), "rate")
+}
+
+// KeepNextRun makes a rate(...) window due at SSM's NextExecutionTime, which may be empty. For another
+// schedule, it fails if fleet computes a different time.
+func (f *WindowFile) KeepNextRun(nextExecutionTime string) error {
+	if nextExecutionTime == "" {
+		return nil
+	}
+	next, err := window.ParseTime(nextExecutionTime)
+	if err != nil {
+		return window.InField("NextExecutionTime", err)
+	}
+
+	// SSM can omit the seconds. The export may be old, so do not count from the current time.
+	minuteBefore := next.Add(-time.Minute)
+	var own time.Time
+	if calendar, err := window.CalendarOf(&f.Window, minuteBefore); err == nil {
+		own = calendar.Next(minuteBefore)
+	}
+
+	switch {
+	case f.HasFloatingRate() && !own.IsZero():
+		// Start one period early. A start in the future would look like a postponement of a stored window.
+		period := own.Sub(minuteBefore)
+		f.Window.StartDate = next.Add(-period).Format(time.RFC3339)
+		return nil
+	case own.Sub(next).Abs() < time.Minute:
+		return nil
+	case f.hasRate():
+		f.Window.StartDate = next.Format(time.RFC3339)
+		return nil
+	}
+	return fmt.Errorf("SSM's next run is at %s, which is not a time of %.80s in fleet", next.Format(window.TimeLayout), f.Window.Schedule)
+}
+
+func (im *Import) importAWSWindow(source string, text []byte, tree *value) error {
 	f, err := ParseWindowFile(text)
 	if err != nil {
 		return err
+	}
+	if err := f.KeepNextRun(field(tree, "NextExecutionTime")); err != nil {
+		im.warn("correct the schedule in its file", "%s: %v", source, err)
 	}
 	name := f.Name
 	f.Name = "" // in a folder, the name of the file is the name of the window
@@ -285,8 +330,8 @@ func (im *Import) importAWSWindow(source string, text []byte) error {
 	return nil
 }
 
-// losesTasks reports whether an imported window has fewer targets or tasks than its existing file, if any.
-func losesTasks(existing, incoming *Item) bool {
+// LosesTasks reports whether an imported window has fewer targets or tasks than its existing file, if any.
+func LosesTasks(existing, incoming *Item) bool {
 	if existing == nil {
 		return false
 	}

@@ -107,6 +107,9 @@ func (im *Import) importAWSAssociation(source string, text []byte, v *value) err
 	}
 
 	im.warn(nextAccount, "%s: the association %.140s gets fleet's canaries and rollbacks, instead of SSM's behavior", source, name)
+	if !f.Association.ApplyOnlyAtCronInterval {
+		im.warn(nextAccount, "%s: the association %.140s runs as soon as you apply the folder", source, name)
+	}
 
 	f.Name = "" // in a folder, the file's path gives the name
 	item := Item{Type: fleet.AssociationType, Name: name, Content: f.Format()}

@@ -44,6 +44,8 @@ type Import struct {
 type Note struct {
 	Text string
 	Next string // what to do about it; shared by notes of one kind
+
+	About string // the definition, such as "window nightly", if Text does not name it
 }
 
 const nextFixInput = "correct it in the input and import again"
@@ -57,12 +59,12 @@ const maxEntries = 100_000
 
 // skip notes something that is not imported. next is what the user can do about it.
 func (im *Import) skip(next, format string, args ...any) {
-	im.Left = append(im.Left, Note{fmt.Sprintf(format, args...), next})
+	im.Left = append(im.Left, Note{Text: fmt.Sprintf(format, args...), Next: next})
 }
 
 // warn is like skip, for something that the user should check.
 func (im *Import) warn(next, format string, args ...any) {
-	im.Warnings = append(im.Warnings, Note{fmt.Sprintf(format, args...), next})
+	im.Warnings = append(im.Warnings, Note{Text: fmt.Sprintf(format, args...), Next: next})
 }
 
 // Items returns the imported definitions that belong in a folder, and completes
@@ -84,13 +86,15 @@ func (im *Import) Items() []*Item {
 		im.dropUnusablePattern(n)
 
 		// The folder supplies what the files omit, but never the value of a secret.
-		secretWithoutValue := n.secret && !n.hasContent
+		n.onlyListed = !n.hasContent
+		secretWithoutValue := n.secret && n.onlyListed
 		if old := existing[key]; old != nil && !secretWithoutValue {
 			n.inherit(&imported{Item: *old, hasContent: true, source: n.source})
+			n.keepPause(old)
 		}
 
 		switch {
-		case n.Type == fleet.WindowType && n.fromAWS && losesTasks(existing[key], &n.Item):
+		case n.Type == fleet.WindowType && n.fromAWS && LosesTasks(existing[key], &n.Item):
 			im.skip("edit that file, or delete it and import again",
 				"%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
 		case n.Type == Parameter && !n.fromAWS && encryptedValue().Match(n.Content):
@@ -111,6 +115,12 @@ func (im *Import) Items() []*Item {
 	im.collectSecrets(secrets)
 	return items
 }
+
+// Names reports whether the files name the definition with an Item.Key, even if it is not imported.
+func (im *Import) Names(key string) bool { return im.items[key] != nil }
+
+// OnlyLists reports whether the files name a definition without its content. Call Items first.
+func (im *Import) OnlyLists(key string) bool { return im.Names(key) && im.items[key].onlyListed }
 
 // markSecrets applies AsSecret. A pattern that matches nothing is an error: after
 // a typo the secret would end up in the folder.

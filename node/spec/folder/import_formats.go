@@ -143,7 +143,7 @@ func (im *Import) importTree(source string, text []byte, tree *value) error {
 	case get(tree, "schemaVersion") != nil: // an SSM document
 		addWholeFile(DocumentType(text), fileName)
 	case isAWSWindow(tree):
-		return im.importAWSWindow(source, text)
+		return im.importAWSWindow(source, text, tree)
 	case awsAssociation(tree) != nil:
 		return im.importAWSAssociation(source, text, awsAssociation(tree))
 	case typeOf(tree) != "":

@@ -7,6 +7,8 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+
+	"fleet/node/fleet"
 )
 
 // imported is a definition of which some parts may still be unknown. AWS exports a parameter's
@@ -19,14 +21,15 @@ type imported struct {
 	version         string // its version number in SSM, or "" for other formats
 	metadataVersion string // the version that the metadata belongs to, or "" if no AWS export had metadata
 	hasContent      bool   // Content is set; describe-parameters, for example, omits it
+	onlyListed      bool   // no file has the content, so any Content is the folder's
 	hasType         bool   // the source states the parameter's type
 	secret          bool
 	fromAWS         bool
 }
 
-// AddConverted adds a definition that was converted from claimed files.
+// AddConverted adds a definition that was converted from claimed files. The caller merges it with the folder's.
 func (im *Import) AddConverted(typ, name string, content []byte) {
-	im.add("the account", &imported{Item: Item{Type: typ, Name: name, Content: content}, hasContent: true, fromAWS: true})
+	im.add("the account", &imported{Item: Item{Type: typ, Name: name, Content: content}, hasContent: true})
 }
 
 // add records a definition, and merges it with any record of it from an earlier file.
@@ -89,6 +92,30 @@ func (n *imported) inherit(older *imported) {
 	n.hasType = n.hasType || older.hasType
 	n.fromAWS = n.fromAWS || older.fromAWS
 	n.mergeMetadata(older)
+}
+
+// keepPause keeps a window or association from AWS paused, if its file in the folder is.
+func (n *imported) keepPause(old *Item) {
+	if !n.fromAWS {
+		return
+	}
+
+	switch n.Type {
+	case fleet.WindowType:
+		before, beforeErr := ParseWindowFile(old.Content)
+		after, afterErr := ParseWindowFile(n.Content)
+		if beforeErr == nil && afterErr == nil && before.Paused {
+			after.Paused = true
+			n.Content = after.Format()
+		}
+	case fleet.AssociationType:
+		before, beforeErr := ParseAssociationFile(old.Content)
+		after, afterErr := ParseAssociationFile(n.Content)
+		if beforeErr == nil && afterErr == nil && before.Paused {
+			after.Paused = true
+			n.Content = after.Format()
+		}
+	}
 }
 
 // mergeMetadata combines the description and pattern of n with those of another record.
