@@ -36,6 +36,7 @@ func TestBehavesAsSSM(t *testing.T) {
 	t.Run("two regions", b.twoRegions)
 	t.Run("override URL", b.overrideURL)
 	t.Run("patch defaults", b.patchDefaults)
+	t.Run("shell syntax in a value", b.shellSyntaxInAValue)
 	t.Run("computer name", b.computerName)
 	t.Run("activation without limit", b.activationWithoutLimit)
 	t.Run("step that cannot start", b.stepThatCannotStart)
@@ -139,7 +140,11 @@ func (b behaviorTest) twoRegions(t *testing.T) {
 
 // patchRequests returns, by operation, a request that runs the patch document on no host.
 func (b behaviorTest) patchRequests(t *testing.T, parameters map[string][]string) map[string]object {
-	const name = "AWS-RunPatchBaseline"
+	return b.runRequests(t, "AWS-RunPatchBaseline", parameters)
+}
+
+// runRequests is patchRequests for any document.
+func (b behaviorTest) runRequests(t *testing.T, name string, parameters map[string][]string) map[string]object {
 	targets := []object{{"Key": "tag:role", "Values": []string{"none"}}}
 
 	return map[string]object{
@@ -172,11 +177,27 @@ func (b behaviorTest) patchDefaults(t *testing.T) {
 		wantText(t, b.aws.call(t, operation, request, nil), "SSM reboots after any")
 	}
 
+	// In the service model, an association without limits runs on all targets at once.
+	association := requests["CreateAssociation"]
+	wantText(t, b.aws.call(t, "CreateAssociation", association, nil), "without MaxConcurrency")
+
+	association["MaxConcurrency"], association["MaxErrors"] = "1", "0"
 	parameters["RebootOption"] = []string{"NoReboot"}
 	for operation, request := range requests {
 		if warnings := b.aws.call(t, operation, request, nil); strings.Contains(warnings, "SSM") {
 			t.Errorf("%s: %s", operation, warnings)
 		}
+	}
+}
+
+// SSM pastes a value into the script, so its shell runs a $(...). Every way to run a document must warn that fleet does not.
+func (b behaviorTest) shellSyntaxInAValue(t *testing.T) {
+	const content = `{"schemaVersion": "2.2", "parameters": {"Dir": {"type": "String"}},
+		"mainSteps": [{"action": "aws:runShellScript", "name": "a", "inputs": {"runCommand": ["mkdir {{ Dir }}"]}}]}`
+	b.aws.call(t, "CreateDocument", object{"Name": "backup", "Content": content}, nil)
+
+	for operation, request := range b.runRequests(t, "backup", map[string][]string{"Dir": {"bk-$(date +%F)"}}) {
+		wantText(t, operation+": "+b.aws.call(t, operation, request, nil), "the value of {{ Dir }}")
 	}
 }
 
