@@ -23,6 +23,15 @@ type scanSchedule struct {
 	name      string
 	since     time.Time // when its version was stored
 	timetable *association.Timetable
+	continued *fleet.Association // nil unless it has ContinueFrom
+}
+
+// next returns when a host's first scan after t is due, or zero.
+func (s *scanSchedule) next(host fleet.NodeID, t time.Time) time.Time {
+	if s.continued != nil { // the voters start all hosts together
+		return s.timetable.Due(association.IntervalStart(s.continued, t))
+	}
+	return s.timetable.Next(host, s.name, t)
 }
 
 // scanSchedules has the schedules for which a host reports no current result.
@@ -70,7 +79,12 @@ func findScanSchedule(store *state.Store, name string) *scanSchedule {
 	if err != nil || timetable == nil {
 		return nil
 	}
-	return &scanSchedule{name: name, since: since, timetable: timetable}
+
+	schedule := &scanSchedule{name: name, since: since, timetable: timetable}
+	if association.Continues(a) {
+		schedule.continued = a
+	}
+	return schedule
 }
 
 // whyMissed returns why a host's scan is out of date if another one was due after it, or "". It does
@@ -82,7 +96,7 @@ func (all scanSchedules) whyMissed(host fleet.NodeID, scanned, now time.Time) st
 			from = s.since
 		}
 
-		due := s.timetable.Next(host, s.name, from)
+		due := s.next(host, from)
 		if !due.IsZero() && now.Sub(due) > scanLateAfter {
 			return fleet.ReasonUnreached + "scheduled for " + due.UTC().Format(time.DateOnly) + "; run fleet patch scan"
 		}

@@ -92,16 +92,12 @@ func (a *Account) accept(c *candidate, after *plannedFolder) {
 	a.titles[title(c.item.Type, c.item.Name)] = definition.Of(c.item.Type).Plural()
 	a.drafts[key] = nil
 
+	a.noteSideEffects(c)
 	if len(c.kept) > 0 {
 		a.noteEdit(c.item, "", "kept your "+strings.Join(c.kept, ", "))
 	}
 	if len(c.conflicts) > 0 {
 		a.noteEdit(c.item, a.draft(c.imported, "compare it with"), "kept your "+strings.Join(c.conflicts, ", ")+", which has also changed in SSM")
-	}
-	if slices.Contains(c.updated, "Paused") && c.base["Paused"] != "" {
-		// Switching a window over disables it in SSM. Pausing it here too would stop it altogether.
-		a.differs(title(c.item.Type, c.item.Name), "if you have switched it over to fleet, remove Paused from its file before you apply it",
-			"this import pauses it")
 	}
 	if !hasRecord && c.inFolder != nil {
 		had := digestsOf(c.inFolder)
@@ -111,6 +107,19 @@ func (a *Account) accept(c *candidate, after *plannedFolder) {
 		}
 	}
 	a.describeJob(c.item, after)
+}
+
+// noteSideEffects reports the updates of a file that do not have the effect that the user may expect.
+func (a *Account) noteSideEffects(c *candidate) {
+	about := title(c.item.Type, c.item.Name)
+
+	// Switching a window over disables it in SSM. Pausing it here too would stop it altogether.
+	if slices.Contains(c.updated, "Paused") && c.base["Paused"] != "" {
+		a.differs(about, "if you have switched it over to fleet, remove Paused from its file before you apply it", "this import pauses it")
+	}
+	if slices.Contains(c.updated, "Destinations") && c.base["Destinations"] == "" {
+		a.differs(about, `add "Destinations: {}" to its file`, "it no longer has a bucket or topic in SSM, but keeps those that you have applied")
+	}
 }
 
 func (a *Account) reject(c *candidate) {

@@ -123,6 +123,16 @@ func TestWindowThatWasSwitchedOver(t *testing.T) {
 	wantIn(t, "differences", summary.Different, "this import pauses it")
 }
 
+// SSM drops an association's bucket. A file without Destinations would leave it in the fleet.
+func TestRemovedBucketIsReported(t *testing.T) {
+	dir := t.TempDir()
+	importInto(t, dir, associationOutput(`"Name": "AWS-Noop", `+bucket))
+
+	summary := importInto(t, dir, associationOutput(`"Name": "AWS-Noop"`))
+
+	wantIn(t, "differences", summary.Different, "Destinations: {}")
+}
+
 // The user replaces an instance ID in a draft. Later imports keep the edited draft, and then the file.
 func TestCorrectedDraft(t *testing.T) {
 	const id, draft = "i-0123456789abcdef0", "associations/daily.draft"
