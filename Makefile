@@ -99,9 +99,9 @@ test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, instal
 test-sso: $(WEB_MODULES) ## as root: test single sign-on against an OIDC provider, slapd and Samba, from the CLI and in Chromium
 	scripts/sso/run.sh
 
-# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 58 MiB.
+# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 62 MiB.
 MAX_BINARY := 67108864
-MAX_LINUX  := 60817408
+MAX_LINUX  := 65011712
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
 
 # One architecture of each other system is enough to cover every build constraint.

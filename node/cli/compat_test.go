@@ -37,7 +37,6 @@ var corrections = []correction{
 	{script: "patch-report", line: 18, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
 	{script: "snapshot-incomplete", line: 17, text: `stdout 'the available fixes are installed; .* --canary 0 --max-errors 100%$'`, reason: gapIsNoError},
 	{script: "snapshot-incomplete", line: 23, text: `stdout '--canary 0 --max-errors 100%$'`, reason: gapIsNoError},
-	{script: "operator-add", line: 72, text: `stdout '^rescue may everything\n'`, reason: "the sentence had no verb"},
 }
 
 const (

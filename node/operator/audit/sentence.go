@@ -70,7 +70,7 @@ func singleSentence(r *fleet.AuditRecord, earlier Requests) string {
 	if removesSchedule(r) {
 		return actor(r) + " " + deed(r)
 	}
-	changes := strings.Join(describeChanges(r), " ")
+	changes := strings.Join(describeChanges(r, describeContent(r.Detail["Content"]), "all permissions"), " ")
 	return actor(r) + " " + deed(r) + because(cmp.Or(changes, r.Detail["Reason"]))
 }
 

@@ -99,7 +99,7 @@ func Summary(r *fleet.AuditRecord, targets []string) string {
 	parts.addAction(r)
 	parts.add("(%s)", strings.ToLower(r.Detail["Operation"]))
 	parts.addHosts(r, target)
-	parts = append(parts, describeChanges(r)...)
+	parts = append(parts, describeChanges(r, r.Detail["Content"], "may "+policy.All)...)
 
 	parts.add("from %s", sourceIP(r))
 	parts.add("for client %s", r.Detail[fleet.DetailClaimedAddress])
@@ -191,7 +191,9 @@ func matchingNames(target string, wanted []string) (found []string, others int) 
 }
 
 // describeChanges returns phrases for what a request or definition sets, such as "roles dba,web".
-func describeChanges(r *fleet.AuditRecord) (parts []string) {
+// content describes a definition's content, and mayAll stands for the permission "*". Sentences have
+// both in words, while the table keeps the form that scripts read.
+func describeChanges(r *fleet.AuditRecord, content, mayAll string) (parts []string) {
 	// These fields come from many types of request. Any one request has only a few of them.
 	var req struct {
 		May, Roles, TagKeys                                  []string
@@ -223,15 +225,11 @@ func describeChanges(r *fleet.AuditRecord) (parts []string) {
 
 	add("", req.NodeSet)
 	add("", r.Detail["Labels"])
-	if role, ok := describeRole(r); ok {
-		parts = append(parts, role)
-	} else {
-		add("", describeContent(r.Detail["Content"]))
-	}
+	add("", content)
 	add("was ", r.Detail["Previous"])
 	add("keys ", req.TagKeys...)
-	if slices.Contains(req.May, policy.All) {
-		add("", "all permissions")
+	if slices.Equal(req.May, []string{policy.All}) {
+		add("", mayAll)
 	} else {
 		add("may ", req.May...)
 	}
