@@ -191,10 +191,7 @@ func printPermissions(env *cmdenv.Env, c *cli.Context, made *fleet.CreateOperato
 		if o.Service {
 			fmt.Fprint(w, "service account ")
 		}
-		held := accessterms.HeldText(o.May, o.Roles)
-		if !env.OutTTY && len(o.Roles) == 0 {
-			held = "may " + accessterms.GrantText(o.May) // scripts match this form
-		}
+		held := accessterms.HeldTextForStdout(env, o.May, o.Roles)
 		fmt.Fprintf(w, "%s %s%s\n", display.EscapeCell(string(o.Name)), display.EscapeCell(held), end)
 		if path != "" {
 			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", display.EscapeCell(path))
