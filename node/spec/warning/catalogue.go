@@ -29,6 +29,9 @@ var (
 		"backup schedule {schedule} did not create a backup: {cause}; {newest}", "{steps}")
 	BackupOverdue = define("BackupOverdue", Problem, "A scheduled backup is overdue",
 		BackupFailed.Text, BackupFailed.Remedy)
+	BinaryReplaced = define("BinaryReplaced", Problem, "The installed binary is not the running one",
+		"{path} was replaced or removed while the agent ran, so its next restart does not start fleet {version}",
+		"to use the installed binary, restart the agent; to keep the running one, pass it to fleet upgrade")
 	CalendarEnding = define("CalendarEnding", Notice, "A freeze calendar runs out",
 		"freeze {name} has no periods after {time}", "store a newer calendar, or remove it: fleet freeze rm {name}")
 	CertificateExpiring = define("CertificateExpiring", Problem, "The host's certificate expires soon",
@@ -127,6 +130,8 @@ var (
 		"{type} {name} stops at {time}, when its owner {owner} expires", "run fleet operator put {owner} --until DATE, or {steps}")
 	ParametersNotServed = define("ParametersNotServed", Problem, "Applications cannot read parameters",
 		"applications cannot read parameters at {address}: {cause}", "stop the process that uses that port, or set another port in fleet.yaml: parameters: 127.0.0.1:PORT")
+	ParametersOutdated = define("ParametersOutdated", Notice, "A program still has an old parameter value",
+		"programs still have old values of parameters: {programs}", "restart them; to find a program's service: systemctl status PID")
 	LabelsKept = define("LabelsKept", Problem, "An association does not follow labels",
 		"association {name} keeps its earlier labels and host lists, because the version that changed them has failed",
 		"apply a working version, or go back to the earlier labels and version; see why it failed with: fleet state show {name}")
