@@ -236,6 +236,11 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 		"fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
 		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket,
 		"containment", nodeConfig.Cgroups, "next", nextStep(cfg))
+	if manager, err := env.Manager(); err == nil {
+		if err := service.PreserveRuntimeDirectory(ctx, manager); err != nil {
+			log.Warn("containers that mount the agent's sockets will lose them at its next restart", "err", err)
+		}
+	}
 	endStartup()
 
 	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the

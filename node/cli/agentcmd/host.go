@@ -80,7 +80,7 @@ func resumeEnrollment(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *en
 	return startAfterEnroll(env, c, cfg, plan)
 }
 
-// serviceReady reports whether the service is running as host id and can reach the quorum.
+// serviceReady reports whether the service is enabled, is running as host id and can reach the quorum.
 func serviceReady(ctx context.Context, env *cmdenv.Env, cfg *config.Config, id fleet.NodeID) bool {
 	manager, err := env.Manager()
 	if err != nil {
@@ -92,7 +92,7 @@ func serviceReady(ctx context.Context, env *cmdenv.Env, cfg *config.Config, id f
 	if unitErr != nil || agentErr != nil {
 		return false
 	}
-	return unit.Running && agent.InstanceId == id && agent.QuorumReachable
+	return unit.Running && !unit.Disabled && agent.InstanceId == id && agent.QuorumReachable
 }
 
 // printLocations prints where the host keeps its files.

@@ -27,13 +27,13 @@ func (c Client) ShowAll(ctx context.Context, properties string, names []string) 
 	if len(names) == 0 {
 		return nil, nil
 	}
-	out, err := c(ctx, "systemctl", append([]string{"show", "--no-pager", "-p", properties}, names...)...)
+	out, err := c(ctx, "systemctl", append([]string{"show", "--no-pager", "-p", properties, "--"}, names...)...)
 	return ParseUnits(out), err
 }
 
 // listUnits returns the names of the units of a type that are in a state, such as "running".
 func (c Client) listUnits(ctx context.Context, unitType, state string) (names []string, _ error) {
-	out, err := c(ctx, "systemctl", "list-units", "--type="+unitType, "--state="+state, "--plain", "--no-legend", "--no-pager")
+	out, err := c(ctx, "systemctl", "list-units", "--type="+unitType, "--state="+state, "--plain", "--full", "--no-legend", "--no-pager")
 	for line := range strings.Lines(out) {
 		if w := strings.Fields(line); len(w) > 0 {
 			names = append(names, w[0])

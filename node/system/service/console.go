@@ -65,6 +65,9 @@ func UninstallConsole(ctx context.Context) (bool, error) {
 	return s.uninstallConsole(ctx)
 }
 
+// HasConsole reports whether this host has a service file for the console.
+func HasConsole() bool { return machine{}.exists(consoleUnitPath) }
+
 func openForConsole() (*systemd, error) {
 	s, err := openSystemd("", runCommand)
 	switch {

@@ -53,6 +53,9 @@ type Status struct {
 	Program   string `json:"Program,omitempty"`  // path of the service's binary
 	Copied    bool   `json:"Copied,omitempty"`   // fleet copied the binary, so Uninstall removes it
 
+	// Disabled means that the service does not start at boot. Only systemd reports it.
+	Disabled bool `json:"-"`
+
 	// Stopped means that the service is neither running, starting nor stopping. Only Windows reports it.
 	Stopped bool `json:"-"`
 

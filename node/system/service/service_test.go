@@ -441,3 +441,36 @@ func TestGuardService(t *testing.T) {
 		t.Errorf("another's: %v", err)
 	}
 }
+
+// An upgrade replaces only the binary, so the agent adds a drop-in to a service file that lacks the
+// setting. It leaves an administrator's own file alone.
+func TestPreserveRuntimeDirectory(t *testing.T) {
+	current, err := renderUnit(Spec{Config: config.DefaultFile}, config.DefaultFile, true)
+	testcheck.NoError(t, err)
+	earlier := strings.Replace(current, preserveSetting, "", 1)
+	withoutMetadata, _, _ := strings.Cut(earlier, unitSection)
+
+	tests := []struct {
+		name, path, text string
+		mainPID          int
+		wantDropIn       bool
+	}{
+		{"this release", ownUnit, current, os.Getpid(), false},
+		{"an earlier release", ownUnit, earlier, os.Getpid(), true},
+		{"an earlier package", packageUnits[0], withoutMetadata, os.Getpid(), true},
+		{"an administrator's file", ownUnit, withoutMetadata, os.Getpid(), false},
+		{"an agent beside the service", ownUnit, earlier, 1, false},
+	}
+	for _, tt := range tests {
+		h := newHost(t)
+		h.write(t, tt.path, tt.text, 0o644)
+		h.answers["MainPID"] = fmt.Sprint("MainPID=", tt.mainPID)
+
+		testcheck.NoError(t, PreserveRuntimeDirectory(t.Context(), h.systemd))
+
+		reloaded := strings.Contains(strings.Join(h.calls, " "), "daemon-reload")
+		if written := h.exists(preserveDropIn); written != tt.wantDropIn || reloaded != tt.wantDropIn {
+			t.Errorf("%s: drop-in written %t, systemd reloaded %t; want %t", tt.name, written, reloaded, tt.wantDropIn)
+		}
+	}
+}

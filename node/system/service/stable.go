@@ -48,8 +48,9 @@ type Expectation struct {
 	CountUptime bool
 }
 
-// Expect returns what a coming change must preserve: the sockets that listen, and the services that run
-// or wait behind one. It leaves out those that are already in a restart loop, and returns them as looping.
+// Expect returns what a coming change must preserve: the sockets that listen, the services that run or
+// wait behind one, and what a boot sets up. It leaves out the services that are already in a restart loop,
+// and returns them as looping.
 func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation, looping []string, _ error) {
 	running, err := c.listUnits(ctx, "service", "running")
 	if err != nil {
@@ -93,7 +94,46 @@ func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation
 	// socket on purpose; if that takes a service away, the service is reported.
 	e.Services = append(e.Services, listening...)
 	e.MayVanish = append(e.MayVanish, listening...)
-	return e, looping, nil
+
+	// The same holds for mounts and one-time services.
+	setUp, err := c.setUpAtBoot(ctx)
+	e.Services = append(e.Services, setUp...)
+	e.MayVanish = append(e.MayVanish, setUp...)
+	return e, looping, err
+}
+
+// setUpAtBoot returns the active units that have no process, and that a boot activates: mounts, and
+// one-time services such as a firewall. A service can run without them, for example on an empty directory.
+func (c Client) setUpAtBoot(ctx context.Context) (names []string, _ error) {
+	active, err := c.listUnits(ctx, "service,mount", "exited,mounted")
+	if err != nil {
+		return nil, err
+	}
+	units, err := c.ShowAll(ctx, "Id,Type,SubState,FragmentPath,WantedBy,RequiredBy", active)
+
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		u := units[name]
+		hasFinished := u["SubState"] == "mounted" || (u["SubState"] == "exited" && u["Type"] == "oneshot")
+		startsAtBoot := u["FragmentPath"] != "" && strings.Contains(u["WantedBy"]+" "+u["RequiredBy"], ".target")
+		if hasFinished && startsAtBoot {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// AwaitBoot waits until systemd has finished the jobs of a boot. It returns false if ctx ends first.
+func (c Client) AwaitBoot(ctx context.Context) bool {
+	for {
+		out, err := c(ctx, "systemctl", "show", "--property=SystemState")
+		state := parseProperties(out)["SystemState"]
+		if err == nil && state != "initializing" && state != "starting" {
+			return true
+		}
+		if !sleep.For(ctx, time.Second) {
+			return false
+		}
+	}
 }
 
 // servicesBehind returns the services that are idle, and that a connection to a listening socket would start.

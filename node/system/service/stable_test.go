@@ -198,3 +198,28 @@ func TestStoppedSocketIsDown(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+// Mounts and one-time services have no process. Only those that a boot activates must be there afterward.
+func TestExpectIncludesWhatBootSetsUp(t *testing.T) {
+	const units = `Id=data.mount SubState=mounted FragmentPath=/run/systemd/generator/data.mount RequiredBy=local-fs.target
+Id=noauto.mount SubState=mounted FragmentPath=/run/systemd/generator/noauto.mount
+Id=by-hand.mount SubState=mounted RequiredBy=local-fs.target
+Id=firewall.service SubState=exited Type=oneshot FragmentPath=/lib/firewall.service WantedBy=sysinit.target
+Id=init-script.service SubState=exited Type=forking FragmentPath=/run/init-script.service WantedBy=multi-user.target`
+	systemd := Client(func(_ context.Context, _ string, args ...string) (string, error) {
+		switch {
+		case slices.Contains(args, "--type=service,mount"):
+			return "data.mount\n", nil
+		case args[0] == "show":
+			return strings.NewReplacer("\n", "\n\n", " ", "\n").Replace(units), nil
+		}
+		return "", nil
+	})
+
+	e, _, err := systemd.Expect(t.Context(), time.Minute)
+
+	testcheck.NoError(t, err)
+	if want := []string{"data.mount", "firewall.service"}; !slices.Equal(e.Services, want) || !slices.Equal(e.MayVanish, want) {
+		t.Errorf("watched %v, of which %v may vanish; want %v for both", e.Services, e.MayVanish, want)
+	}
+}

@@ -142,7 +142,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 		st.Program = ProgramPath
 	}
 
-	out, err := s.ctl(ctx, "show", unitName, "--property=ActiveState,SubState,Result,NRestarts,Job")
+	out, err := s.ctl(ctx, "show", unitName, "--property=ActiveState,SubState,Result,NRestarts,Job,UnitFileState")
 	if err != nil {
 		return st, err
 	}
@@ -153,6 +153,7 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 		st.State = fmt.Sprintf("%s (%s)", state, p["SubState"])
 	}
 	st.Queued = p["Job"] != "" && p["Job"] != "0" // older versions of systemd print 0 for no job
+	st.Disabled = p["UnitFileState"] == "disabled"
 	st.Result = p["Result"]
 	st.Restarts, _ = strconv.Atoi(p["NRestarts"]) // absent before systemd 235
 	return st, nil

@@ -167,6 +167,9 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	if _, err := s.ctl(ctx, "disable", "--now", unitName); err != nil {
 		return err
 	}
+	if err := s.removePreserveDropIn(); err != nil {
+		return err
+	}
 	if s.exists(semodule) && s.exists(selinuxMode) {
 		_, _ = s.run(ctx, s.path(semodule), "-r", selinux.ModuleName) // it may not be installed
 	}
