@@ -23,8 +23,8 @@ func RebootCommand(env *cmdenv.Env) *cli.Command {
 		Name: "reboot", Category: cmdenv.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",
 		Description: `Reboots the selected hosts, a few at a time, and stops at the first failure.
 
-A host succeeds once it has booted and its agent is connected. With systemd, it fails
-if a service that ran before has failed by then.
+A host succeeds once it has booted and its agent is connected. With systemd, the
+services, sockets and mounts that it had before must then stay up for ten seconds.
 
 Hosts with the same "cluster" label reboot one at a time, and not while another is
 being patched. Voters go last, one at a time, and only while all others are online.
