@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/feature/personalaccounts"
 	"fleet/node/feature/playbook"
+	"fleet/node/feature/reboot"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/resource/files"
 	"fleet/node/feature/sessionbroker"
@@ -34,6 +35,7 @@ func (n *Node) hostParts() []part.Named {
 	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
 	n.paramEndpoint = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
 	n.associations = statemanager.New(n, n.inventory)
+	n.paramEndpoint.OnCommandRead = n.associations.NoteRead
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.accounts = personalaccounts.New(n)
 	if n.cfg.Outlive {
@@ -48,6 +50,7 @@ func (n *Node) hostParts() []part.Named {
 		Groups:    n.associations.HostGroups,
 		Table:     n.inventory.Table,
 		Parameter: n.paramEndpoint.Parameter,
+		NoteRead:  n.associations.NoteRead,
 		Level:     func() uint32 { return n.fleetView.LastReply().Level },
 	}
 
@@ -80,6 +83,9 @@ func (n *Node) hostParts() []part.Named {
 func (n *Node) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
 	playbook.Extend(all, playbook.Host{ID: n.ID(), Record: n.associations.RecordFor})
+	if n.cfg.Restart {
+		reboot.Extend(all)
+	}
 	maps.Copy(all, webhook.Plugins())
 	for _, p := range n.parts {
 		if p, ok := p.Part.(part.PluginProvider); ok {

@@ -4,7 +4,9 @@ import (
 	"fmt"
 
 	"fleet/node/api/scope"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
+	"fleet/node/spec/definition"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/verdict"
 	"fleet/raftfsm/state"
@@ -37,6 +39,42 @@ func (e *evidence) staleReason(name string) string {
 		return ""
 	}
 	return changes + ", but the host keeps what it has until a rollout passes"
+}
+
+// staleReadReasons returns a function that names the changed parameters among those that a host has read
+// for an association, or returns "". Most hosts report the same, so it remembers its results.
+func (e *evidence) staleReadReasons(name string) func(reported string) string {
+	reasons := map[string]string{}
+	return func(reported string) string {
+		reason, known := reasons[reported]
+		if !known {
+			reason = e.staleReadReason(name, reported)
+			reasons[reported] = reason
+		}
+		return reason
+	}
+}
+
+func (e *evidence) staleReadReason(name, reported string) string {
+	reads, err := verdict.ParseReads(reported)
+	if err != nil {
+		return "the host's list of the parameters that it read is invalid"
+	}
+
+	var inputs []verdict.Input
+	for _, read := range reads {
+		use := fleet.ExecutionUse{Type: definition.Parameter, Version: read.Version}
+		use.Name, use.Selector = fleet.CutSelector(read.Reference)
+		if current, err := e.scope.Store.FindVersion(use.Type, use.Name, use.Selector); err != nil || !read.Is(current) {
+			inputs = append(inputs, e.inputOf(use))
+		}
+	}
+
+	changes := verdict.Stale(inputs...)
+	if changes == "" {
+		return ""
+	}
+	return inventorydb.HostText(changes) + ", but the last run read another value; to apply it now: fleet state run " + name
 }
 
 // inputOf compares a definition that a rollout used with what its reference selects now.

@@ -92,6 +92,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 	want := e.expectation(d)
 	exclusionReason := e.exclusionReasons(d)
 	staleInputs := e.staleReason(d.Name)
+	staleReads := e.staleReadReasons(d.Name)
 	failedHosts := e.strandedHosts(d)
 
 	for _, n := range e.nodes {
@@ -130,7 +131,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 		case !reported:
 			row.Reason = "the host has not reported it yet"
 		default:
-			row.Status, row.Reason = statusFromReport(report, want.active, staleInputs)
+			row.Status, row.Reason = statusFromReport(report, want.active, cmp.Or(staleInputs, staleReads(report.Parameters)))
 		}
 		each(&row)
 	}
@@ -141,8 +142,9 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 // r is zero if the host has not reported.
 func unknownState(name string, n *fleet.Node, severity string, r inventorydb.AssociationReport) inventorydb.AssociationState {
 	return inventorydb.AssociationState{
-		Revision: r.Revision,
-		Severity: severity,
+		Revision:   r.Revision,
+		Parameters: r.Parameters,
+		Severity:   severity,
 		AssociationHost: fleet.AssociationHost{
 			Name:           name,
 			InstanceId:     n.ID,
@@ -161,7 +163,7 @@ func unknownState(name string, n *fleet.Node, severity string, r inventorydb.Ass
 }
 
 // statusFromReport returns what a host's report proves about the active revision. stale describes
-// the inputs of that revision that have changed since its rollout, or is "".
+// the inputs of the reported run that have changed since, or is "".
 func statusFromReport(r inventorydb.AssociationReport, active *engine.Active, stale string) (status fleet.SyncStatus, reason string) {
 	succeeded := r.Status == fleet.SyncInSync || r.Status == fleet.SyncCorrected
 	onlyRedescribed := r.Version < active.Version && r.Revision == active.Revision // such an edit keeps the revision

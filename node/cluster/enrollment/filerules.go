@@ -108,6 +108,7 @@ var featureRules = []featureRule{
 	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group"},
 
 	{pattern: `parameters\.sealed|associations/record`, check: checkNotBlank, outcome: fetchedAgain},
+	{pattern: `parameter-readers\.json`, check: validJSON, outcome: "this host no longer names the running programs that have old parameter values"},
 	{pattern: `associations/(list|recording-policies)`, check: checkMsgpack, outcome: fetchedAgain},
 	{pattern: `associations/job-[0-9a-f]{32,64}`, check: checkDigestName, outcome: fetchedAgain},
 	{pattern: fetchedContentPath, check: checkNotZeroed, outcome: fetchedAgain},

@@ -27,6 +27,7 @@ type AssociationReport struct {
 	Reason, Changes      string
 	Since, LastCorrected fleet.Instant
 	Corrections          int
+	Parameters           string        // for verdict.ParseReads
 	Captured             fleet.Instant // when the host signed its last inventory report
 }
 
@@ -55,7 +56,7 @@ func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.
 	// row_association has each distinct result once. has_association links it to its hosts, with their
 	// own timestamps, and a link without an "end day" is current. Name is compared twice: the first
 	// test can use the case-insensitive index, and the second makes the match exact.
-	const query = `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
+	const query = `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, Parameters, made
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
 WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 	const (
@@ -69,6 +70,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 		colReason
 		colChanges
 		colCorrections
+		colParameters
 		colMade // in nanoseconds, unlike the other times
 	)
 	const maxCorrections = 1000
@@ -84,6 +86,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 				Reason:      HostText(s.ColumnText(colReason)),
 				Changes:     HostText(s.ColumnText(colChanges)),
 				Corrections: int(min(max(s.ColumnInt64(colCorrections), 0), maxCorrections)),
+				Parameters:  s.ColumnText(colParameters),
 			}
 			shared[rowID] = r
 		}

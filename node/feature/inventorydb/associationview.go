@@ -28,8 +28,9 @@ const (
 type AssociationState struct {
 	fleet.AssociationHost
 
-	Revision string // as the host reported it
-	Severity string
+	Revision   string // as the host reported it
+	Parameters string // likewise
+	Severity   string
 }
 
 // usesAssociationRows reports whether a table's rows come from Question.Associations.
@@ -61,20 +62,25 @@ func (q *queryRun) createAssessed(t *table) error {
 // assessedSchema returns the SQL that creates assessedTable and its view. The view adds each host's
 // name and labels, and shows Unix times as dates.
 func assessedSchema(t *table) string {
-	var declared, selected strings.Builder // the columns of the table, and those of the view
+	var declared, leading, trailing strings.Builder // the columns of the table, and those of the view
 	for _, attribute := range t.Attributes {
+		selected := &leading
+		if attribute.Trailing {
+			selected = &trailing
+		}
+
 		if attribute.Kind == inventoryspec.Moment {
 			fmt.Fprintf(&declared, ", %s INTEGER", attribute.Name)
-			fmt.Fprintf(&selected, ", datetime(r.%[1]s, 'unixepoch') AS %[1]s", attribute.Name)
+			fmt.Fprintf(selected, ", datetime(r.%[1]s, 'unixepoch') AS %[1]s", attribute.Name)
 		} else {
 			fmt.Fprintf(&declared, ", %s %s", attribute.Name, sqlColumnType(attribute))
-			fmt.Fprintf(&selected, ", r.%[1]s AS %[1]s", attribute.Name)
+			fmt.Fprintf(selected, ", r.%[1]s AS %[1]s", attribute.Name)
 		}
 	}
 
 	const schema = `CREATE TEMP TABLE "%[1]s"(node_id TEXT%[2]s);
-CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`
-	return fmt.Sprintf(schema, assessedTable, declared.String(), selected.String())
+CREATE TEMP VIEW association AS SELECT n.node%[3]s, n.node_id, n.labels%[4]s FROM "%[1]s" r JOIN "all hosts" n ON n.node_id = r.node_id`
+	return fmt.Sprintf(schema, assessedTable, declared.String(), leading.String(), trailing.String())
 }
 
 // insertAssessed adds a row to assessedTable. For a host's first unknown status, it also records
@@ -89,20 +95,28 @@ func (q *queryRun) insertAssessed(h *AssociationState) error {
 		}
 	}
 
+	parameters := h.Parameters
+	if q.request.Scope != nil {
+		parameters = "" // as in maskedColumnSQL
+	}
+
 	// nullif stores a zero value as NULL.
 	const insert = `
 		INSERT INTO "` + assessedTable + `"(
 			node_id, Name, Version, Revision,
 			Status, Severity, Since, Reason,
-			Changes, LastCorrected, Corrections, RecurringDrift
+			Changes, LastCorrected, Corrections, RecurringDrift,
+			Parameters
 		) VALUES(
 			?, ?, nullif(?, 0), nullif(?, ''),
 			?, ?, nullif(?, 0), nullif(?, ''),
-			nullif(?, ''), nullif(?, 0), ?, ?
+			nullif(?, ''), nullif(?, 0), ?, ?,
+			nullif(?, '')
 		)`
 	return q.db.run(insert, nil,
 		string(h.InstanceId), h.Name, int64(h.Version), h.Revision,
 		string(h.Status), h.Severity, since, h.Reason,
 		h.Changes, lastCorrected, int64(h.Corrections), int64(oneIf(h.RecurringDrift)),
+		parameters,
 	)
 }

@@ -157,6 +157,8 @@ func (q *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, 
 		return onlyIf(hostIsVisible + " AND " + associationIsVisible)
 	case attribute.Kind == inventoryspec.Moment:
 		return onlyIf(hostIsVisible)
+	case t.Table == AssociationTable && attribute.Name == "Parameters":
+		return "CAST(NULL AS TEXT)" // the caller's roles may hide the names of parameters
 	case t.Table == changeTable && attribute.Name == "Operator":
 		return "CAST(" + onlyIf(commandIsVisible) + " AS TEXT) COLLATE NOCASE"
 	}

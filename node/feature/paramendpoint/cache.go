@@ -233,6 +233,13 @@ func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wai
 	return resp, err
 }
 
+// last returns the cache without refreshing it, or nil.
+func (c *paramCache) last() *cacheEntry {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.current
+}
+
 // hasGrants reports whether any grant applies to this host.
 func (c *paramCache) hasGrants() bool {
 	c.mu.Lock()

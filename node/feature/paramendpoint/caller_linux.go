@@ -11,27 +11,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uidOf asks the kernel for the UID of the peer of a local connection.
-func uidOf(c net.Conn) (uint32, error) {
+// peerOf asks the kernel for the peer of a local connection. pid is 0 for TCP.
+func peerOf(c net.Conn) (uid uint32, pid int, _ error) {
 	if local, ok := c.(*net.UnixConn); ok {
-		return unixUID(local)
+		return unixPeer(local)
 	}
 
 	near, err := netip.ParseAddrPort(c.LocalAddr().String())
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	far, err := netip.ParseAddrPort(c.RemoteAddr().String())
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	return tcpUID(far, near)
+	uid, err = tcpUID(far, near)
+	return uid, 0, err
 }
 
-func unixUID(c *net.UnixConn) (uint32, error) {
+func unixPeer(c *net.UnixConn) (uid uint32, pid int, _ error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 
 	var cred *unix.Ucred
@@ -40,12 +41,12 @@ func unixUID(c *net.UnixConn) (uint32, error) {
 		cred, failed = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	})
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	if failed != nil {
-		return 0, failed
+		return 0, 0, failed
 	}
-	return cred.Uid, nil
+	return cred.Uid, int(cred.Pid), nil
 }
 
 // inetDiagRequest is a netlink header followed by inet_diag_req_v2 (linux/inet_diag.h). Ports

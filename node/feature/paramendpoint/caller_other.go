@@ -8,7 +8,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// uidOf always fails: identifying the peer's account is only supported on Linux.
-func uidOf(net.Conn) (uint32, error) {
-	return 0, fleet.Errorf(fleet.Unavailable, "not supported on this operating system")
+// peerOf always fails: identifying the peer's account is only supported on Linux.
+func peerOf(net.Conn) (uid uint32, pid int, _ error) {
+	return 0, 0, fleet.Errorf(fleet.Unavailable, "not supported on this operating system")
 }

@@ -20,6 +20,7 @@ type callerKey struct{}
 // caller is the account at the other end of a connection.
 type caller struct {
 	uid   uint32
+	pid   int  // 0 if unknown, as over TCP
 	local bool // connected over the Unix socket
 	err   error
 }
@@ -29,9 +30,9 @@ func contextWithCaller(ctx context.Context, c net.Conn) context.Context {
 	if limited, ok := c.(*listeners.LimitedConn); ok {
 		c = limited.Conn
 	}
-	uid, err := uidOf(c)
+	uid, pid, err := peerOf(c)
 	_, local := c.(*net.UnixConn)
-	return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
+	return context.WithValue(ctx, callerKey{}, caller{uid, pid, local, err})
 }
 
 // account is a cached account lookup.

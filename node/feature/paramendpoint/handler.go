@@ -76,6 +76,9 @@ func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 	}
 
 	result, err := serve(v, body)
+	if err == nil && operation != "DescribeParameters" { // that one returns no values
+		apps.noteReads(who, v.reads)
+	}
 	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
 		apiErr.Message += apps.noteDenial(age)
 	}

@@ -30,7 +30,9 @@ import (
 	"fleet/node/lib/listeners"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/verdict"
 	"fleet/node/spec/warning"
+	"fleet/node/system/process"
 )
 
 const (
@@ -49,6 +51,8 @@ const (
 	maxConns     = 1024
 	accountTTL   = time.Minute // how long an account's UID is cached
 	amzJSON      = awsjson.ContentType
+
+	checkReadersEvery = time.Minute // refresh interval while a program that has read parameters is running
 )
 
 // Host is the part of the host that Apps depends on.
@@ -64,10 +68,14 @@ type Host interface {
 
 // Apps is the parameter server. It runs on every host.
 type Apps struct {
+	// OnCommandRead is told what the scripts of a command or an association read. It may be nil.
+	OnCommandRead func(command fleet.CommandID, read verdict.Read)
+
 	host    Host
 	socket  string // the agent's socket path; "" for none
 	address string // the TCP listen address, such as "127.0.0.1:779"; empty if disabled
 	cache   *paramCache
+	readers readerTable
 
 	mu        sync.Mutex // guards the rest
 	denied    time.Time  // when a read was last denied
@@ -78,7 +86,14 @@ type Apps struct {
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
 // Either may be "".
 func New(host Host, socket, address string) *Apps {
-	return &Apps{host: host, socket: socket, address: address, cache: &paramCache{host: host}, accounts: map[string]account{}}
+	return &Apps{
+		host:     host,
+		socket:   socket,
+		address:  address,
+		cache:    &paramCache{host: host},
+		readers:  readerTable{reads: map[process.Identity]map[string]verdict.Read{}},
+		accounts: map[string]account{},
+	}
 }
 
 // Run serves until ctx is done.
@@ -86,6 +101,10 @@ func (apps *Apps) Run(ctx context.Context) error {
 	if err := apps.cache.load(); err != nil {
 		apps.log().Warn("failed to load the parameter cache", "err", err)
 	}
+	if err := apps.readers.load(apps.host.File(readersFile)); err != nil {
+		apps.log().Warn("failed to load which programs have read parameters", "err", err)
+	}
+	defer apps.finish()
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -97,6 +116,7 @@ func (apps *Apps) Run(ctx context.Context) error {
 	}
 
 	for waited := time.Duration(0); ; waited += retryEvery {
+		apps.saveReaders()
 		if apps.refreshDue(waited) {
 			if _, _, err := apps.cache.get(ctx, allowCached); err != nil && ctx.Err() == nil {
 				apps.log().Debug("failed to refresh parameters", "err", err)
@@ -108,6 +128,17 @@ func (apps *Apps) Run(ctx context.Context) error {
 	}
 }
 
+// finish saves what the next agent needs. A host that has left the fleet has none, and keeps no secrets.
+func (apps *Apps) finish() {
+	apps.saveReaders()
+	if !apps.host.Left() {
+		return
+	}
+	if err := apps.cache.forget(); err != nil {
+		apps.log().Warn("failed to remove the parameter cache", "err", err)
+	}
+}
+
 // refreshDue reports whether Run should refresh the cache. waited is the sum of its pauses, and so
 // a multiple of retryEvery, as refreshEvery is.
 func (apps *Apps) refreshDue(waited time.Duration) bool {
@@ -115,7 +146,8 @@ func (apps *Apps) refreshDue(waited time.Duration) bool {
 	defer apps.mu.Unlock()
 	scheduled := waited%refreshEvery == 0
 	recentlyDenied := apps.host.Now().Sub(apps.denied) < retryFor
-	return scheduled || recentlyDenied
+	hasReadersToCheck := waited%checkReadersEvery == 0 && !apps.readers.isEmpty()
+	return scheduled || recentlyDenied || hasReadersToCheck
 }
 
 // noteDenial records the time of a denied read, and returns a hint to append to the error
@@ -133,8 +165,13 @@ func (apps *Apps) noteDenial(age time.Duration) string {
 
 func (apps *Apps) log() *slog.Logger { return apps.host.Log("apps") }
 
-// Warnings reports a failure to listen on the address, if this host has any grants.
+// Warnings reports the applications that cannot read parameters, or have old values.
 func (apps *Apps) Warnings() []fleet.Warning {
+	return append(apps.listenWarnings(), apps.outdatedWarnings()...)
+}
+
+// listenWarnings reports a failure to listen on the address, if this host has any grants.
+func (apps *Apps) listenWarnings() []fleet.Warning {
 	apps.mu.Lock()
 	defer apps.mu.Unlock()
 	if apps.listenErr == nil || !apps.cache.hasGrants() {

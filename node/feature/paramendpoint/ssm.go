@@ -13,6 +13,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/paramstore"
+	"fleet/node/spec/verdict"
 )
 
 // This file implements SSM's parameter operations over the parameters granted to the host.
@@ -56,6 +57,8 @@ type view struct {
 	operation string
 	account   string
 	isCaller  func(user string) bool // reports whether an account name is the caller's
+
+	reads []verdict.Read // the results of Find and List
 }
 
 // Allow returns an error unless the account may read the named parameter. If name is empty,
@@ -121,6 +124,9 @@ func (v *view) Find(_ context.Context, references []string) (map[string]*paramst
 	for _, r := range references {
 		name, selector := fleet.CutSelector(r)
 		found[r] = selectVersion(v.findReadable(name), selector)
+		if found[r] != nil {
+			v.reads = append(v.reads, verdict.ReadOf(found[r], selector))
+		}
 	}
 	return found, nil
 }
@@ -149,6 +155,7 @@ func (v *view) List(_ context.Context, r paramstore.Range) (all []paramstore.Ver
 		}
 		if found := selectVersion(p, ""); found != nil {
 			all = append(all, *found)
+			v.reads = append(v.reads, verdict.ReadOf(found, ""))
 		}
 	}
 	return all, false, nil

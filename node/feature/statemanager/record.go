@@ -59,6 +59,7 @@ type run struct {
 	Report *report `msgpack:"rp,omitempty"` // what the finished steps of an open local run reported
 
 	Groups string `msgpack:"hg,omitempty"` // the fingerprint of the hosts that its templates listed
+	Reads  reads  `msgpack:"pr,omitempty"` // the parameters that it read through the host's grants
 
 	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost credited the run to this revision
 

@@ -3,6 +3,7 @@ package statemanager
 // What a host reports: the status of each association in its inventory, and its runs on request.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -99,6 +100,10 @@ func (s *situation) row() inventoryspec.Association {
 	row.Status = string(result.Status)
 	row.Reason = result.Reason
 	row.Since = time.Unix(0, result.Since.Nanos())
+	row.Parameters = result.Reads.String()
+	if result.Reads.Incomplete {
+		row.Reason = cmp.Or(row.Reason, reasonTooManyReads)
+	}
 	return row
 }
 

@@ -152,6 +152,7 @@ type activity struct {
 	ended chan struct{} // closed by release
 
 	groups string // for a rollout, the fingerprint of the hosts that its templates list
+	reads  reads
 }
 
 func newActivity(local bool) *activity {
@@ -212,6 +213,7 @@ func (rec *Reconciler) store(name string, r run) error {
 	if a := rec.list.Find(name); a != nil {
 		assigned = a.Revision
 	}
+	rec.addReadsLocked(name, &r)
 	rec.recordLocked(name).put(r, assigned)
 	rec.updateForgottenLocked()
 	b := wire.MustMarshal(rec.records[name])

@@ -19,4 +19,5 @@ type Association struct {
 	LastCorrected  time.Time `help:"when the host last corrected drift, within 7 days"`
 	Corrections    Number    `help:"runs that corrected drift in the last 7 days, up to 20"`
 	RecurringDrift Number    `help:"1 if there were 3 or more"`
+	Parameters     string    `help:"the parameter versions that the last run read through the host's grants" trailing:"true"`
 }

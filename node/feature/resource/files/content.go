@@ -22,6 +22,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/paramstore"
+	"fleet/node/spec/verdict"
 )
 
 // content is what a step writes.
@@ -140,6 +141,8 @@ type Values struct {
 	Parameter func(ctx context.Context, name, selector string) (*paramstore.Version, error)
 	Groups    func(ctx context.Context, command fleet.CommandID) ([]hosttemplate.Group, error)
 	Level     func() uint32 // the fleet's feature level, or 0 until a voter has reported it
+
+	NoteRead func(command fleet.CommandID, read verdict.Read) // is told of each result of Parameter; may be nil
 }
 
 // templateHost implements hosttemplate.Host.
@@ -208,10 +211,15 @@ func (h *templateHost) Parameter(ctx context.Context, name string) (string, erro
 	}
 
 	name, selector, _ := strings.Cut(name, ":")
-	v, err := h.file.tx.actions.Values.Parameter(ctx, name, selector)
+	values := h.file.tx.actions.Values
+	v, err := values.Parameter(ctx, name, selector)
 	if err != nil {
 		return "", err
 	}
+	if values.NoteRead != nil {
+		values.NoteRead(h.file.step.Command, verdict.ReadOf(v, selector))
+	}
+
 	if v.Attributes[definition.ParameterType] != definition.TypeSecureString {
 		return v.Content, nil
 	}
