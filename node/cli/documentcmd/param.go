@@ -77,6 +77,7 @@ Examples:
 				opt.Description.Define("set the description to `TEXT`"),
 				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
 				opt.IfVersion.Define("set the parameter only if its newest version is `N`; 0 means that it must not exist"),
+				cmdenv.Opt.Yes.Define("do not ask before running an association with the schedule once or boot again", "y"),
 			}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, cmdenv.MinArgs(1), paramPut),
 		env.Leaf(&cli.Command{

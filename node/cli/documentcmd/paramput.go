@@ -139,11 +139,14 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 		names := operator.Map(items, func(i client.Change) string { return i.Name })
-		findRetries := associations.RetryWarnings
+		findImpact := associations.ImpactOfValues
 		if attributesOfFlags(c)[definition.ParameterType] == definition.TypeSecureString {
-			findRetries = associations.SecretRetryWarnings
+			findImpact = associations.ImpactOfSecrets
 		}
-		retries := findRetries(c.Context, api, names)
+		impact := findImpact(c.Context, api, names)
+		if err := confirmRepeats(env, c, impact.Repeats); err != nil {
+			return err
+		}
 
 		opts := params.PutOptions{FromArguments: valueInArguments(c), IfVersion: ifVersion}
 		done, err := params.Put(c.Context, api, items, opts)
@@ -157,12 +160,24 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 			}
 		}
 		if slices.ContainsFunc(done, func(d definitions.PutResult) bool { return !d.Unchanged }) {
-			env.WarningLines(retries)
+			env.WarningLines(impact.Retries)
 		}
 		defverbs.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
 		noSummary := func(string) string { return "" }
 		return defverbs.PrintPut(env, c, done, noSummary)
 	})
+}
+
+// confirmRepeats names the associations that are meant to run once, and that a new value runs again.
+// Like "fleet state put", it asks only at a terminal.
+func confirmRepeats(env *cmdenv.Env, c *cli.Context, names []string) error {
+	for _, name := range names {
+		env.Notes([]string{"a new value runs association " + name + " again, also on the hosts that have already applied it"})
+	}
+	if len(names) == 0 || !env.InTTY {
+		return nil
+	}
+	return env.ConfirmUnlessYes(c, "Store the value?")
 }
 
 // readValue prompts for the value of a parameter, or reads it from a file or stdin.

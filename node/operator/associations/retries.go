@@ -15,24 +15,36 @@ import (
 // RetryWarnings names the associations for which a change of these parameters starts a failed
 // rollout again. Call it before the change. It returns nothing if the caller cannot read associations.
 func RetryWarnings(ctx context.Context, api *client.Client, parameters []string) (warnings []fleet.Warning) {
-	return retryWarnings(ctx, api, parameters, func() bool { return false })
+	return ImpactOfValues(ctx, api, parameters).Retries
 }
 
-// SecretRetryWarnings is RetryWarnings for secrets, which wait for a failed version, but not for another
+// ValueImpact is what new values of some parameters do to the associations that refer to them. It is
+// empty if the caller cannot read associations.
+type ValueImpact struct {
+	Retries []fleet.Warning // for each failed rollout that starts again
+	Repeats []string        // the associations that run again, although their schedule is once or boot
+}
+
+// ImpactOfValues returns the impact of changing plaintext parameters. Call it before the change.
+func ImpactOfValues(ctx context.Context, api *client.Client, parameters []string) ValueImpact {
+	return valueImpact(ctx, api, parameters, func() bool { return false })
+}
+
+// ImpactOfSecrets is ImpactOfValues for secrets, which wait for a failed version, but not for another
 // parameter's failed value.
-func SecretRetryWarnings(ctx context.Context, api *client.Client, secrets []string) []fleet.Warning {
-	return retryWarnings(ctx, api, secrets, func() bool {
+func ImpactOfSecrets(ctx context.Context, api *client.Client, secrets []string) ValueImpact {
+	return valueImpact(ctx, api, secrets, func() bool {
 		var who fleet.GetCallerIdentityResult
 		err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 		return err == nil && who.FeatureLevel >= entry.TrustLevel
 	})
 }
 
-// retryWarnings calls passesFailedValues to learn whether the parameters get a rollout of their own.
-func retryWarnings(ctx context.Context, api *client.Client, parameters []string, passesFailedValues func() bool) (warnings []fleet.Warning) {
+// valueImpact calls passesFailedValues to learn whether the parameters get a rollout of their own.
+func valueImpact(ctx context.Context, api *client.Client, parameters []string, passesFailedValues func() bool) (impact ValueImpact) {
 	all, err := List(ctx, api)
 	if err != nil {
-		return nil
+		return impact
 	}
 
 	isChanged := func(use string) bool {
@@ -41,8 +53,13 @@ func retryWarnings(ctx context.Context, api *client.Client, parameters []string,
 	}
 	for i := range all {
 		v := &all[i]
-		failed := !v.Paused && !Busy(v) && v.Rollout != nil && !v.Rollout.Activated
-		if !failed || !slices.ContainsFunc(v.Rollout.Uses, isChanged) {
+		if v.Paused || v.Rollout == nil || !slices.ContainsFunc(v.Rollout.Uses, isChanged) {
+			continue
+		}
+		if v.Schedule == fleet.ScheduleOnce || v.Schedule == fleet.ScheduleBoot {
+			impact.Repeats = append(impact.Repeats, v.Name)
+		}
+		if Busy(v) || v.Rollout.Activated {
 			continue
 		}
 
@@ -54,11 +71,11 @@ func retryWarnings(ctx context.Context, api *client.Client, parameters []string,
 			continue
 		}
 
-		warnings = append(warnings, fleet.Warning{
+		impact.Retries = append(impact.Retries, fleet.Warning{
 			Message: fmt.Sprintf("association %s failed to roll out %s, and now tries that again; its hosts get the new value only if it passes",
 				v.Name, strings.Join(causes, ", ")),
 			Remedy: "revert or fix the failed change; see it with: fleet state show " + v.Name,
 		})
 	}
-	return warnings
+	return impact
 }
