@@ -38,13 +38,27 @@ func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err
 			r.end(RolledBack, now, why)
 			exitReason = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
 			return r, true, nil
-		case RecordRollback: // this is not the new binary, so there is nothing to restore
-			r.end(RolledBack, now, why)
+		case RecordRollback:
+			r.end(RolledBack, now, restoreUnstarted(r, why))
 			return r, true, nil
 		}
 		return r, false, nil
 	})
 	return needsConfirm, errors.Join(err, exitReason)
+}
+
+// restoreUnstarted restores the previous binary if the new one is installed, although the service has
+// started another. It returns the reason for the rollback, which is why if there was nothing to restore.
+func restoreUnstarted(r *Record, why string) string {
+	if installed, err := DigestOf(r.Program); err != nil || installed.String() != r.To.Digest {
+		return why
+	}
+
+	reason := "the service started another binary than " + r.Program
+	if err := (installation{r.Program}).rollBack(); err != nil {
+		return reason + ", which is still the new one: " + err.Error()
+	}
+	return reason
 }
 
 // Exists reports whether there is an upgrade record. It avoids creating the lock file on a

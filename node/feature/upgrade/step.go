@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -44,6 +45,7 @@ type Step struct {
 	Version  string       // version of the running binary
 	Platform string       // platform of the running binary
 	PID      int          // the agent's process ID
+	Started  string       // the path from which the agent was started; "" if unknown
 	DataDir  string
 	Format   string // format of the data directory
 	Quorum   bool   // this host is a quorum member
@@ -56,6 +58,9 @@ type Step struct {
 	// Fetch downloads the binary from one source after another and passes it to consume, until
 	// that succeeds or returns a disk error (see IsDiskError).
 	Fetch func(ctx context.Context, o upgradeorder.Order, p upgradeorder.Program, consume func(io.Reader) error) error
+
+	// Replaced is set if the file at Started is no longer the running binary.
+	Replaced bool
 
 	// Turn allows one upgrade at a time. Two would write to the same file, and wait for each other.
 	Turn *sync.Mutex
@@ -102,7 +107,7 @@ func (s *Step) Run(ctx context.Context, o upgradeorder.Order) error {
 		return nil
 	case runsWanted:
 		s.printf("runs %s already", s.Version)
-		return nil
+		return s.reinstallIfReplaced(ctx, o, want)
 	case ownRecord && r.Stage == RolledBack:
 		return fleet.Errorf(fleet.Conflict, "rolled back to %s: %s", s.Version, r.Reason)
 	case ownRecord && r.Stage == Done:
@@ -118,23 +123,73 @@ func (s *Step) printf(format string, args ...any) {
 	fmt.Fprintf(s.Out, format+"\n", args...)
 }
 
-// replace downloads and checks the new binary, waits for other commands to end, and installs it.
-func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) error {
-	if !s.Turn.TryLock() {
-		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").
-			WithHint("check its status with: fleet command ls")
-	}
-	defer s.Turn.Unlock()
+var errInProgress = fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").
+	WithHint("check its status with: fleet command ls")
 
+// prepare checks that want may be installed, and that the service would then start it.
+func (s *Step) prepare(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) (service.UpgradeManager, error) {
 	if err := upgradeorder.CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
-		return err
+		return nil, err
 	}
 	mgr, err := s.Manager()
 	if err != nil { // drop the original hint, which is about installing fleet
-		return fleet.Errorf(fleet.Unavailable, "no service manager is available to start the new binary: %s", err).
+		return nil, fleet.Errorf(fleet.Unavailable, "no service manager is available to start the new binary: %s", err).
 			WithHint("replace the binary manually wherever the agent is started (image, --foreground or init system)")
 	}
 	if err := mgr.CheckMainPID(ctx, s.PID); err != nil {
+		return nil, err
+	}
+
+	if s.Started != "" && !leadsTo(s.Started, mgr.Program()) {
+		return nil, fleet.Errorf(fleet.Conflict, "the service runs %s, but an upgrade replaces only %s; nothing was changed", s.Started, mgr.Program()).
+			WithHint("replace that binary yourself, or remove the override of the service's command")
+	}
+	return mgr, nil
+}
+
+// leadsTo reports whether two paths are equal, or name the same file.
+func leadsTo(path, target string) bool {
+	a, errA := os.Stat(path)
+	b, errB := os.Stat(target)
+	return path == target || (errA == nil && errB == nil && os.SameFile(a, b))
+}
+
+// reinstallIfReplaced puts the running binary back in place, or the next restart would start another.
+// That binary is known to work here, so this needs no guard and no restart.
+func (s *Step) reinstallIfReplaced(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) error {
+	if !s.Replaced {
+		return nil
+	}
+	if !s.Turn.TryLock() {
+		return errInProgress
+	}
+	defer s.Turn.Unlock()
+
+	mgr, err := s.prepare(ctx, o, want)
+	if err != nil {
+		return err
+	}
+
+	p := installation{mgr.Program()}
+	if err := s.Fetch(ctx, o, want, func(from io.Reader) error { return p.write(want, from) }); err != nil {
+		return err
+	}
+	if err := p.replaceBinary(); err != nil {
+		return errors.Join(err, p.discard())
+	}
+	s.printf("%s had been replaced, and is %s again", p.program, s.Version)
+	return mgr.Relabel(ctx, p.program)
+}
+
+// replace downloads and checks the new binary, waits for other commands to end, and installs it.
+func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) error {
+	if !s.Turn.TryLock() {
+		return errInProgress
+	}
+	defer s.Turn.Unlock()
+
+	mgr, err := s.prepare(ctx, o, want)
+	if err != nil {
 		return err
 	}
 

@@ -729,3 +729,19 @@ func TestInspect(t *testing.T) {
 		t.Error("a directory was accepted as a binary")
 	}
 }
+
+// The service starts the old binary again from another path. The rollback must not leave the new one
+// installed, or it would run unguarded once that override is removed.
+func TestRollbackRestoresBinaryThatNeverStarted(t *testing.T) {
+	h := newHost(t)
+	if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
+		t.Fatalf("the step returned %v, want ErrRestarting", err)
+	}
+
+	_, err := Begin(h.data, fleet.Sum(oldText), time.Now())
+
+	testcheck.NoError(t, err)
+	if stage, installed := h.record().Stage, h.inPlace(); stage != RolledBack || installed != string(oldText) {
+		t.Errorf("got stage %q with %q installed, want %q with %q", stage, installed, RolledBack, oldText)
+	}
+}

@@ -71,6 +71,8 @@ type Program struct {
 	host           Host
 	log            *slog.Logger
 	digest         func() (fleet.Digest, error)
+	onDisk         *binaryOnDisk
+	steps          atomic.Int32  // upgrade steps in progress
 	serving        chan struct{} // semaphore for uploads in progress
 	restart        chan struct{} // closed when the agent must exit to run a new binary
 	restartOnce    sync.Once     // closes restart
@@ -108,6 +110,7 @@ func Begin(cfg Config) (*Program, error) {
 		cfg:     cfg,
 		log:     cfg.Logger.With("component", "upgrade"),
 		digest:  ownBinaryDigest,
+		onDisk:  newBinaryOnDisk(cfg.Path),
 		serving: make(chan struct{}, maxVoterUploads),
 		restart: make(chan struct{}),
 	}
@@ -260,6 +263,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 	}
 
+	p.steps.Add(1)
+	defer p.steps.Add(-1)
+
 	step := upgrade.Step{
 		Command:  t.Command,
 		Attempt:  t.Attempt,
@@ -268,6 +274,8 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		Version:  p.cfg.Version,
 		Platform: upgradeorder.ThisPlatform(),
 		PID:      os.Getpid(),
+		Started:  p.onDisk.path,
+		Replaced: p.onDisk.differsFrom(p.digest),
 		DataDir:  p.cfg.DataDir,
 		Format:   enrollment.Format,
 		Signers:  p.cfg.Signers,
@@ -292,11 +300,25 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	}
 }
 
-// Warnings reports that this host's last upgrade was rolled back. The record is read only at
-// startup, when the outcome is already final.
-func (p *Program) Warnings() []fleet.Warning {
-	if p.rollbackReason == "" {
-		return nil
+// Warnings reports that this host's last upgrade was rolled back, or that something has replaced its binary.
+func (p *Program) Warnings() (warnings []fleet.Warning) {
+	if p.rollbackReason != "" { // it is read only at startup, when the outcome is already final
+		warnings = append(warnings, warning.UpgradeWentBack.With(p.rollbackReason))
 	}
-	return []fleet.Warning{warning.UpgradeWentBack.With(p.rollbackReason)}
+
+	// The file is checked first, because an upgrade can begin in between.
+	if p.onDisk.differsFrom(p.digest) && !p.isUpgrading() {
+		warnings = append(warnings, warning.BinaryReplaced.With(p.onDisk.path, p.cfg.Version))
+	}
+	return warnings
+}
+
+// isUpgrading reports whether an upgrade or its rollback may have replaced the binary.
+func (p *Program) isUpgrading() bool {
+	select {
+	case <-p.restart:
+		return true
+	default:
+		return p.steps.Load() > 0 || p.Unconfirmed.Load()
+	}
 }

@@ -112,7 +112,7 @@ func (o Options) skips(h Host) bool {
 	if !o.SkipUnsupported || slices.Contains(o.named, h.ID) {
 		return false
 	}
-	due := h.Online && !o.installed[h.Digest]
+	due := h.Online && !o.isUpToDate(h)
 	return due && o.obstacles[h.ID] != ""
 }
 

@@ -29,6 +29,7 @@ type Host struct {
 	Online  bool
 
 	platform string // see fleet.NodeView.Platform
+	replaced bool   // its next restart would start another binary
 }
 
 // Phase is a stage of a plan. It must finish before the next one starts.
@@ -225,12 +226,14 @@ func leaderLast(a, b Host) int {
 	return -1
 }
 
+func (o Options) isUpToDate(h Host) bool { return o.installed[h.Digest] && !h.replaced }
+
 // addPhase moves the hosts that take no part to p.Done and p.Away, and adds the phase if any remain.
 func (p *Plan) addPhase(o Options, phase Phase) {
 	var todo []Host
 	for _, h := range phase.Hosts {
 		switch {
-		case o.installed[h.Digest]:
+		case o.isUpToDate(h):
 			p.Done = append(p.Done, h)
 		case !h.Online && !o.Plain:
 			p.Away = append(p.Away, h)

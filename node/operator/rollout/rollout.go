@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
 	"fleet/node/trust/ops"
 )
 
@@ -38,6 +39,7 @@ func Hosts(ctx context.Context, api *client.Client) ([]Host, error) {
 			Online:  n.PingStatus == fleet.PingOnline,
 
 			platform: n.Platform,
+			replaced: slices.Contains(n.Warnings, warning.BinaryReplaced.Code),
 		}
 		if d, err := fleet.ParseDigest(n.AgentDigest); err == nil {
 			hosts[i].Digest = d
