@@ -66,21 +66,31 @@ const maxGoneText = 512
 // Run checks periodically for removal while no voter responds to heartbeats.
 func (d *Departure) Run(ctx context.Context) error {
 	every := d.cfg.View.HeartbeatInterval()
-	for {
+	for d.cfg.Self.Gone() == nil {
 		if !sleep.For(ctx, every) {
-			return nil
-		}
-		if d.cfg.Self.Gone() != nil {
 			return nil
 		}
 
 		heard := d.cfg.Beats.LastHeard()
-		if !heard.IsZero() && d.cfg.Now().Sub(heard).Abs() < 2*every { // simulated clocks are not monotonic
-			continue
+		recentlyHeard := !heard.IsZero() && d.cfg.Now().Sub(heard).Abs() < 2*every // simulated clocks are not monotonic
+		if !recentlyHeard && d.cfg.Self.Gone() == nil {
+			d.cfg.Exchange.Seek(ctx)
+			d.askIfRemoved(ctx)
 		}
+	}
 
-		d.cfg.Exchange.Seek(ctx)
-		d.askIfRemoved(ctx)
+	d.cancelCommands(ctx)
+	return nil
+}
+
+// cancelCommands stops what still runs on a host that is no longer in the fleet. The voters have
+// reported those commands as interrupted, and no operator can reach the host to cancel them.
+func (d *Departure) cancelCommands(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+
+	if canceled, _ := d.cfg.Orders.Depart(ctx); canceled > 0 {
+		d.cfg.Logger.Warn("canceled the commands of this host, which is no longer in the fleet", "commands", canceled)
 	}
 }
 

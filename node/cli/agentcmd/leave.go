@@ -61,6 +61,7 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).WithHint("%s; if you have just done that, try again in a minute", fleet.HintOf(err))
 	}
 
+	env.WarningLines(setup.ClosedPortWarnings(status.DataDir))
 	if err := env.ConfirmUnlessYes(c, leaveQuestion(status, opt.Force.Get(c))); err != nil {
 		return err
 	}

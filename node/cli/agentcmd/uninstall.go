@@ -63,7 +63,7 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	hasFiles := len(r.Paths) > 0 || r.Data != "" || r.Config != ""
-	if !hasFiles && !r.Status.Running {
+	if !hasFiles && !r.Status.Running && r.Commands == 0 {
 		fmt.Fprintln(env.Err, "nothing to remove")
 		return nil
 	}
@@ -78,7 +78,10 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 	if err := env.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
 		return err
 	}
-	if err := r.Apply(c.Context); err != nil {
+	finished := env.WhileWaiting("waiting for the agent and its commands to stop")
+	err = r.Apply(c.Context)
+	finished()
+	if err != nil {
 		return err
 	}
 	if err := personalaccounts.EndAll(c.Context); err != nil {
@@ -123,6 +126,8 @@ func adviseDeregistration(env *cmdenv.Env, r *setup.Removal) {
 func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Status.Running {
 		fmt.Fprintf(env.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
+	} else if r.Commands > 0 {
+		fmt.Fprintf(env.Err, "stops    %s still running on this host\n", display.Count(r.Commands, "command"))
 	}
 	for _, p := range r.Paths {
 		fmt.Fprintf(env.Err, "removes  %s\n", p)
@@ -148,6 +153,10 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Manager != nil {
 		fmt.Fprintln(env.Err, "keeps    the service's entries in the system log")
 	}
+	if names, _ := env.Store().Contexts(); len(names) > 0 { // an unreadable directory is no reason to fail
+		fmt.Fprintf(env.Err, "keeps    your operator credentials in %s, which stay valid\n", env.CredentialDir())
+	}
+	env.WarningLines(r.Warnings)
 	if r.Voter {
 		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
 			env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)

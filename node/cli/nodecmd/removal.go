@@ -21,7 +21,8 @@ func nodeRmCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "permanently remove hosts from the fleet",
 		Description: `Remove hosts, revoke their keys and close their connections to the voters. Their
-unfinished commands end as Undeliverable or Interrupted. Voters cannot be removed.
+unfinished commands end as Undeliverable or Interrupted, and a host cancels them once
+it detects its removal. Voters cannot be removed.
 
 To bring a machine back, run "fleet join" with a new activation; it joins as a new
 host with a new key. To pass a host's name and labels to another machine, use
@@ -73,6 +74,10 @@ func NodeRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		list(env.Err) // report those removed before the error
 		return err
 	}
+	env.Notes([]string{
+		"a removed host cancels its commands within a minute; if it is offline or older than 0.6.0, they keep running",
+		"the accounts, keys and files that fleet created there remain; to remove its agent, run on it: fleet uninstall --purge",
+	})
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
 }
 

@@ -99,7 +99,7 @@ var remedies = map[string]string{
 	"DeliveryTimedOut":  "the host did not accept the command in time and will not start it: fleet node show NODE, then fleet command rerun %s --failed",
 	hostBusy:            "see what is running there: fleet command ls --node NODE --status InProgress; to bypass the queue: fleet exec NODE -- COMMAND",
 	lostContact:         "the command may have run, fully or partly: check the host (fleet node show NODE) before you retry: fleet command rerun %s --node NODE",
-	removedDuring:       "the command may still be running: a removed host is not told to stop it",
+	removedDuring:       "the command may still be running: the host cancels it only once it detects its removal",
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
 	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",

@@ -18,6 +18,7 @@ import (
 	"fleet/node/system/config"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
+	"fleet/node/system/process"
 	"fleet/node/system/service"
 )
 
@@ -31,6 +32,10 @@ type Removal struct {
 	Status  service.Status
 	Paths   []string // files that the service manager removes
 	socket  string   // where a running agent listens
+	dataDir string
+
+	Commands int             // commands that are running, even if the agent is not
+	Warnings []fleet.Warning // about what the removal exposes
 
 	// The host's place in its fleet.
 	Host       *enrollment.Fleet // nil if the host is not enrolled
@@ -72,6 +77,17 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	if err := r.inspectDataDir(cfg.DataDir); err != nil {
 		return nil, err
 	}
+	if r.Host != nil {
+		r.dataDir = cfg.DataDir
+		r.Commands = len(r.runningCommands())
+		r.Warnings = ClosedPortWarnings(cfg.DataDir)
+	}
+	if r.Status.Installed && service.HasConsole() {
+		r.Warnings = append(r.Warnings, fleet.Warning{
+			Message: "the shared console on this host keeps running and accepting logins",
+			Remedy:  "to remove it, first run: fleet console --uninstall",
+		})
+	}
 	if !purge {
 		return r, nil
 	}
@@ -92,6 +108,14 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 		r.Kept = slices.DeleteFunc(r.Kept, func(name string) bool { return filepath.Join(r.Data, name) == r.Config })
 	}
 	return r, nil
+}
+
+// runningCommands returns the keepers of this host's commands, which outlive the agent.
+func (r *Removal) runningCommands() []process.Identity {
+	if r.dataDir == "" {
+		return nil
+	}
+	return process.KeepersBelow(filepath.Join(r.dataDir, "work"))
 }
 
 // inspectDataDir reads this host's enrollment and voter status from dir.
@@ -181,6 +205,11 @@ func (r *Removal) Apply(ctx context.Context) error {
 		}
 	}
 
+	// With the agent stopped, no further command starts.
+	if err := process.StopKeepers(ctx, r.runningCommands()); err != nil {
+		return err
+	}
+
 	// The holds go before the data, without which a repeated purge would not look for them.
 	for _, path := range r.Holds {
 		if err := pkgtool.RemoveIfExists(path); err != nil {
@@ -196,6 +225,9 @@ func (r *Removal) Apply(ctx context.Context) error {
 		}
 		if err != nil {
 			return fmt.Errorf("remove the data directory: %w", err)
+		}
+		if r.socket == config.DefaultSocket { // the service preserves that directory
+			_ = syscall.Rmdir(filepath.Dir(r.socket)) // succeeds only if it is empty
 		}
 	}
 
