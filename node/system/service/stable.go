@@ -78,6 +78,8 @@ func (c Client) Expect(ctx context.Context, period time.Duration) (e Expectation
 		switch {
 		case strings.HasPrefix(name, "user@") || u.servesOneConnection():
 			// It ends with a user's sessions, or with its connection.
+		case name == guardName:
+			// It removes itself just after an upgrade.
 		case u["LoadState"] == "masked":
 			// An operator has decided that it must not start again.
 		case u.awaitsRestart() || (u.restartedBySystemd() && u.sinceRestart() < recently):

@@ -142,6 +142,7 @@ func TestExpectLeavesOutWhatAChangeCannotPreserve(t *testing.T) {
 		"job":           always(upUnit + "Transient=yes"),
 		"ssh@1.service": always(upUnit + "TriggeredBy=ssh.socket Restart=no"),
 		"user@1000":     always(upUnit),
+		guardName:       always(upUnit),
 	})
 
 	e, looping, err := systemd.Expect(t.Context(), time.Minute)
