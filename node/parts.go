@@ -83,7 +83,7 @@ func (n *Node) hostParts() []part.Named {
 func (n *Node) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
 	playbook.Extend(all, playbook.Host{ID: n.ID(), Record: n.associations.RecordFor})
-	if n.cfg.Restart {
+	if n.cfg.Restart && n.cfg.Starter == nil { // a simulated host has no systemd of its own
 		reboot.Extend(all)
 	}
 	maps.Copy(all, webhook.Plugins())

@@ -21,11 +21,7 @@ type binaryOnDisk struct {
 	differs bool
 }
 
-// newBinaryOnDisk must be called at startup. Later, the running file may have been renamed.
 func newBinaryOnDisk(path string) *binaryOnDisk {
-	if path == "" {
-		path = startedPath()
-	}
 	seen, err := os.Stat(path)
 	if err != nil {
 		return &binaryOnDisk{}
@@ -33,7 +29,8 @@ func newBinaryOnDisk(path string) *binaryOnDisk {
 	return &binaryOnDisk{path: path, seen: seen}
 }
 
-// startedPath prefers the path in the arguments, because that can be a link whose target changes.
+// startedPath prefers the path in the arguments, because that can be a link whose target changes. It
+// must be called at startup, because the running file can be renamed later.
 func startedPath() string {
 	if filepath.IsAbs(os.Args[0]) {
 		return os.Args[0]

@@ -110,12 +110,13 @@ func Begin(cfg Config) (*Program, error) {
 		cfg:     cfg,
 		log:     cfg.Logger.With("component", "upgrade"),
 		digest:  ownBinaryDigest,
-		onDisk:  newBinaryOnDisk(cfg.Path),
+		onDisk:  newBinaryOnDisk(startedPath()),
 		serving: make(chan struct{}, maxVoterUploads),
 		restart: make(chan struct{}),
 	}
 	if cfg.Path != "" {
 		p.digest = sync.OnceValues(func() (fleet.Digest, error) { return upgrade.DigestOf(cfg.Path) })
+		p.onDisk = &binaryOnDisk{} // that file stands for the running image; nothing was started from it
 	}
 	if !upgrade.Exists(cfg.DataDir) {
 		return p, nil
