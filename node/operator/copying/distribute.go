@@ -107,6 +107,9 @@ func (c *Copy) addReport(h *Host, report filecopy.Report) {
 	if len(report.Mounts) > 0 {
 		c.result.Notes = append(c.result.Notes, h.Name+": --delete skips mount points: "+strings.Join(report.Mounts, ", "))
 	}
+	for _, note := range report.Notes {
+		c.result.Notes = append(c.result.Notes, h.Name+": "+note)
+	}
 
 	name := func(id fleet.NodeID) string {
 		if peer := c.byID[id]; peer != nil {

@@ -41,6 +41,7 @@ type destination struct {
 	omitted *omissions  // set for a collection; if nil, all files are required
 
 	deletion *deletion // nil without --delete
+	report   *Report   // gets the notes; nil for a collection
 
 	// A folder that replaces a file or link is built under a partial name, so that a failed copy
 	// keeps the old one. staged has the temporary paths of such folders and their contents.

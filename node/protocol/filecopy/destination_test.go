@@ -40,7 +40,7 @@ func TestLinksDoNotRedirectACopy(t *testing.T) {
 		writeTree(t, n.from, tree{"d/f": "new"})
 		writeTree(t, h.dir, tree{"d": "-> " + outside})
 		testcheck.NoError(t, os.Chmod(h.dir, 0o777))
-		n.order.Destination = destination
+		n.order.Destination, n.order.Delete = destination, true
 		if n.copy("d"); want == "" {
 			n.wantCopied(h)
 		} else {

@@ -113,6 +113,11 @@ func (p permissions) withDefaultsFrom(e *entry, old fs.FileInfo) permissions {
 	return p
 }
 
+// hasOwnerOf reports whether p has the owner and group of an existing file.
+func (p permissions) hasOwnerOf(info fs.FileInfo) bool {
+	return p.uid == idOf(info).uid && p.gid == idOf(info).gid
+}
+
 func (p permissions) apply(f *os.File) error {
 	if !hasPermissions {
 		return nil

@@ -260,6 +260,7 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 	d.rename = name
 	d.writer = r.writer
 	d.store = r.Store
+	d.report = &r.report
 	return d, nil
 }
 

@@ -23,6 +23,7 @@ type Report struct {
 	Corrupt []fleet.NodeID         `json:"Corrupt,omitempty"` // senders whose data did not match
 
 	Unreachable []fleet.NodeID `json:"Unreachable,omitempty"`
+	Notes       []string       `json:"Notes,omitempty"` // what replaced files had, and the new ones lack
 
 	lines []byte
 }

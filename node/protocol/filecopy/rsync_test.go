@@ -3,6 +3,7 @@
 package filecopy
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -65,6 +66,10 @@ func compareWithRsync(t *testing.T, from, old tree, rules Rules, sources ...stri
 	predicted := *h
 	if n.copy(sources...); fmt.Sprint(h.err) != fmt.Sprint(predicted.err) {
 		t.Errorf("got %v, but %v in the dry run", h.err, predicted.err)
+	}
+	if errors.Is(h.err, errFolderOverLink) && !rules.Delete { // rsync replaces the link
+		wantTree(t, h.dir+"/to", old)
+		return
 	}
 	// rsync replaces an excluded folder with a file, and copies the rest after an error.
 	if failed != nil || strings.Contains(fmt.Sprint(h.err), "it is excluded") {

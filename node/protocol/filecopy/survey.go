@@ -89,13 +89,22 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	onlyOneIsFolder := old.IsDir() != (e.Kind == kindFolder)
 	endangersSystem := onlyOneIsFolder && isRoot(dir)
 
+	// A link in a collection's folder came from the host, in an earlier collection.
+	folderOverLink := old.Mode().Type() == fs.ModeSymlink && e.Kind == kindFolder
+	mayReplaceLink := d.deletion != nil || d.omitted != nil
+
 	switch {
 	case isSpecialFile, endangersSystem:
 		return "", fmt.Errorf("it is %s, and the source is not; remove it or choose another destination", kindName(old))
 	case old.IsDir() && e.Kind != kindFolder:
 		report := cmp.Or(preview, &Report{}) // outside a dry run, the list is discarded
 		return changeReplace, d.checkFolderCanGo(ctx, e, dir, name, report)
+	case folderOverLink && !mayReplaceLink:
+		return "", errFolderOverLink
 	case !old.IsDir() && e.Kind == kindFolder:
+		if preview != nil {
+			d.noteReplacedLink(dir, name)
+		}
 		return changeReplace, nil
 	case preview == nil:
 		return changeNone, nil
@@ -119,10 +128,18 @@ func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root,
 			return "", err
 		}
 		if f == nil { // for example, a file replaces a link
+			d.noteReplacedLink(dir, name)
 			return changeUpdate, nil
 		}
 		defer f.Close()
-		same = samePermissions && old.Size() == e.Size && d.verify(ctx, e, f) == nil
+
+		sameContent := old.Size() == e.Size && d.verify(ctx, e, f) == nil
+		if !sameContent || !d.want.withDefaultsFrom(e, old).hasOwnerOf(old) {
+			if err := d.noteLostPrivileges(dir, name, f, old); err != nil {
+				return "", err
+			}
+		}
+		same = samePermissions && sameContent
 	default: // a folder, whose contents have entries of their own
 		same = samePermissions
 	}
