@@ -18,6 +18,7 @@ import (
 type Claim struct {
 	Resource string // such as "path /etc/motd" or "service nginx"
 
+	step      *Step
 	platforms []string // on which the step runs
 	part      string   // identifies a line or block, if the step manages only that
 	metadata  bool     // only the file's existence, owner and mode

@@ -185,7 +185,10 @@ func (s *Step) lintItems(warn warnFunc) {
 // itemClaims returns the claims of all items.
 func (s *Step) itemClaims(on []string) (all []Claim) {
 	for _, item := range s.knownItems() {
-		all = append(all, item.claims(on)...)
+		for _, claim := range item.claims(on) {
+			claim.step = item
+			all = append(all, claim)
+		}
 	}
 	return all
 }

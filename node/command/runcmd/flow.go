@@ -36,6 +36,8 @@ type Outcome struct {
 	// the host's operating system. It holds the reason. A document has that of its first such step.
 	Unsupported string
 
+	Remark string // of a whole document: the first Task.Remark of its steps
+
 	LastStep string // if the steps after this one share its outcome, the last of them
 	exits    bool   // no step after it is run, except a final one
 	restart  bool   // reboot the host, then run the step again

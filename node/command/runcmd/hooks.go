@@ -84,7 +84,7 @@ func (r *Runner) runAllSteps(ctx context.Context, e *journal.Entry, j *job, past
 	if detached {
 		return runResult{detached: true}
 	}
-	return runResult{steps: steps, whole: documentOutcome(j.steps, outcomes)}
+	return runResult{steps: steps, whole: j.remark.addTo(documentOutcome(j.steps, outcomes))}
 }
 
 // changeIfNeeded makes a dry run. If something may change, or the hooks are required, it calls
@@ -132,6 +132,7 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 	}
 	j := *actual
 	j.steps = steps
+	j.remark = &firstRemark{} // a real run that follows can remove its cause
 	j.env = mergeEnv(actual.env, env, runtime.GOOS)
 
 	const withoutProgress = true
@@ -160,7 +161,7 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 		task.Stderr = io.Discard
 		outcomes = append(outcomes, applyExitRules(s, r.callPlugin(ctx, task)))
 	}
-	return documentOutcome(steps, outcomes)
+	return j.remark.addTo(documentOutcome(steps, outcomes))
 }
 
 // changeReport searches the output of a dry run for a step that would change something, or that

@@ -59,6 +59,11 @@ type Task struct {
 	Resumed  bool // the step started a process before the agent restarted
 	Canary   bool // the host is among the first to try a change of an association
 
+	// Association is the association that the step belongs to, in a local run or a rollout. PortRules
+	// then returns the rules of all its steps for this host; see document.Inspection.PortRules.
+	Association string
+	PortRules   func() []string
+
 	// NoReboot is set when a Transactional step runs again without the reboot that it asked for, and says why.
 	NoReboot string
 
@@ -102,7 +107,8 @@ type Task struct {
 	Start process.Starter
 
 	secret func(ctx context.Context, name string, version uint32) (string, error)
-	depth  int // nesting depth of documents
+	remark *firstRemark // nil in a task that no Runner made
+	depth  int          // nesting depth of documents
 
 	// unchecked is set within a document that the host read from a file, which no voter has seen.
 	unchecked bool

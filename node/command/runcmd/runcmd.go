@@ -41,6 +41,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -264,6 +265,22 @@ type job struct {
 	ticket     *ticket.Ticket
 	parameters map[string][]string
 	local      *Local // nil for a command
+
+	portRules func() []string // see Task.PortRules
+	remark    *firstRemark
+}
+
+// association returns the name of the association that the job applies, or "". As in observerOf, only
+// the voters can mark a command as a rollout.
+func (j *job) association() string {
+	if j.local != nil {
+		return j.local.Association
+	}
+	mark, marked := association.MarkOf(j.parameters[document.Association])
+	if !marked || !fleet.IsDerivedID(string(j.ticket.Command)) {
+		return ""
+	}
+	return mark.Name
 }
 
 // prepare parses a document and its parameters. Errors in either are permanent.
@@ -280,7 +297,8 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 		}
 	}
 
-	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values}
+	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values, remark: &firstRemark{}}
+	j.portRules = sync.OnceValue(func() []string { return document.Inspect(doc, values).PortRules(platform()) })
 	j.account, err = r.lookUpAccount(t)
 	if err != nil {
 		return nil, err

@@ -257,6 +257,10 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 		Dismissed: r.dismissal(),
 		Start:     r.starter(key, j, keeperDir, attended, detached),
 		secret:    r.secret,
+		remark:    j.remark,
+
+		Association: j.association(),
+		PortRules:   j.portRules,
 	}
 }
 

@@ -7,6 +7,7 @@ package statemanager
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -180,9 +181,9 @@ func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason stri
 	case o.skipped.all():
 		return fleet.SyncFailed, o.skipped.describe() // ansible-playbook itself exits with 0
 	case o.Changed:
-		return fleet.SyncCorrected, o.skipped.describe()
+		return fleet.SyncCorrected, cmp.Or(o.skipped.describe(), outcome.Remark)
 	}
-	return fleet.SyncInSync, o.skipped.describe()
+	return fleet.SyncInSync, cmp.Or(o.skipped.describe(), outcome.Remark)
 }
 
 // clean returns text as one line of at most limit bytes.

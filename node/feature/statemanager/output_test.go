@@ -50,6 +50,7 @@ func TestOutput(t *testing.T) {
 		"timeout":              {outcome: runcmd.Outcome{State: fleet.ExecutionTimedOut, Reason: "late"}, status: fleet.SyncFailed, reason: "late"},
 		"interrupted":          {outcome: runcmd.Outcome{State: fleet.Interrupted, Reason: "crash"}, status: fleet.SyncUnknown, reason: "crash"},
 		"skipped":              {outcome: runcmd.Outcome{Skipped: true, Reason: "platform"}, status: fleet.SyncUnknown, reason: "platform"},
+		"remark":               {outcome: runcmd.Outcome{Remark: "line 1"}, status: fleet.SyncInSync, reason: "line 1"},
 		"unsupported step":     {outcome: partial, status: fleet.SyncUnknown, reason: "step a"},
 		"unsupported, changed": {stdout: "changed: b", outcome: partial, status: fleet.SyncUnknown, changes: "b", reason: "step a"},
 		"unsupported, drifted": {stdout: "would change: b", outcome: partial, status: fleet.SyncDrifted, changes: "b"},

@@ -31,6 +31,16 @@ type Step struct {
 	Verifying   bool     // this is the last pass, which changes nothing
 	Differences []string // found in this pass
 	Reported    []string // the lines that Change has printed
+
+	remarks []string // those that Remark has printed
+}
+
+// Remark is like Task.Remark, but adds the subject, and prints a text only in the first pass that has it.
+func (s *Step) Remark(format string, args ...any) {
+	if text := s.Subject + ": " + fmt.Sprintf(format, args...); !slices.Contains(s.remarks, text) {
+		s.remarks = append(s.remarks, text)
+		s.Task.Remark(text)
+	}
 }
 
 // Change calls do to make one change, except in check mode. The description in what must not
