@@ -118,6 +118,26 @@ func (f *firewalls) common(backend, show string) {
 		f.port("Port=" + fleetPort + " State=closed").Want(2).Has(`rolled back: the fleet could no longer connect to this host's port`)
 	})
 	f.expect(fleetPort + "/tcp")
+	f.editSource()
+}
+
+// editSource edits an association that opens the closed port 24, from desk's IPv4 address to its IPv6
+// address. The old source must be locked out again. Afterwards, the port is closed.
+func (f *firewalls) editSource() {
+	oldSource, newSource := f.desk.Addresses()[0], f.desk.Addresses()[1]
+	put := func(source string) {
+		f.desk.RunIn(lab.Input{Limit: 5 * time.Minute},
+			"fleet", "state", "put", "office", "--node", "web", "--document", "Fleet-Port", "Port=24", "Source="+source).OK()
+	}
+	put(oldSource)
+	f.expect("24/tcp/4 !24/tcp/6")
+
+	put(newSource)
+	f.expect("!24/tcp/4 24/tcp/6 23/tcp/4") // a command has opened port 23
+
+	f.desk.Fleet("state", "rm", "office").OK().Has("hosts keep firewall rules .*: open 24/tcp from " + newSource)
+	f.port("Port=24 State=closed Source=" + newSource).OK()
+	f.expect("!24/tcp")
 }
 
 // TestFirewall covers the nftables backend and the rollback.
@@ -193,6 +213,9 @@ func (f *firewalls) nftables() {
 
 	f.web.Sh("nft insert rule inet fleet input tcp dport 24 accept").OK()
 	f.ensure("nftables", "Port=24 State=closed")
+	f.web.Sh("nft insert rule inet fleet input ip saddr " + f.desk.Address() + " accept").OK()
+	f.ensure("nftables", "Port=24 State=closed")
+	f.expect("!24/tcp/4")
 	f.web.PowerOff()
 	f.web.Boot()
 	f.web.StartAgent()

@@ -102,10 +102,11 @@ const (
 var featureRules = []featureRule{
 	{pattern: `guard\.json`, check: validJSON, loss: "how to roll back an unverified file or network change"},
 	{pattern: `ports\.nft`, check: validPortRules, loss: "its port rules until their associations run again"},
+	{pattern: `port-owners\.json`, check: validJSON, loss: "which association set each port rule"},
 	{pattern: `patch/state\.json`, check: validJSON, loss: "its patch history, its holds and any unfinished installation"},
 	{pattern: `patch/published\.json`, check: validJSON, loss: "the dates of the package indexes from its peers"},
 	{pattern: softwarePackageDir + `state\.json`, check: validJSON, loss: "that it installed this software package"},
-	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group"},
+	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group, or the IDs of removed accounts"},
 
 	{pattern: `parameters\.sealed|associations/record`, check: checkNotBlank, outcome: fetchedAgain},
 	{pattern: `parameter-readers\.json`, check: validJSON, outcome: "this host no longer names the running programs that have old parameter values"},

@@ -136,7 +136,7 @@ func parseOwnRichRule(text string) (portRule, bool) {
 	return r, richRule(r) == text
 }
 
-func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRule) error {
+func (a *Action) editFirewalld(ctx context.Context, s *converge.Step, e edit) error {
 	// Look for the firewalld process first: firewall-cmd is slow, and without D-Bus it fails with
 	// errors other than "not running".
 	if s.Host.LookPath("firewall-cmd") == "" || !firewalldRuns() {
@@ -144,11 +144,11 @@ func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRu
 	}
 
 	state, known := firewalldState(ctx, s)
-	if known && a.firewalld.state == state && a.firewalld.inSync[r] {
+	if known && a.firewalld.state == state && a.firewalld.inSync[e.rule] && !e.remove {
 		return nil
 	}
 
-	plan := &firewalldPlan{rule: r, defaultZone: cmp.Or(readConfigValue(firewalldConfig, "DefaultZone"), "public")}
+	plan := &firewalldPlan{edit: e, defaultZone: cmp.Or(readConfigValue(firewalldConfig, "DefaultZone"), "public")}
 	// The runtime configuration comes first, so that its active zones also change permanently.
 	if err := plan.addConfiguration(ctx, s); err != nil {
 		return err
@@ -161,21 +161,21 @@ func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRu
 		return fmt.Errorf("firewalld has no active zone, and no zone %q", plan.defaultZone)
 	}
 	if len(plan.commands) == 0 {
-		// The rule is in effect. Cache that, so that later passes can skip firewall-cmd.
+		// Unless it was to be removed, the rule is in effect. Cache that, so that later passes can skip firewall-cmd.
 		if a.firewalld.state != state {
 			a.firewalld = firewalldCache{state: state, inSync: map[portRule]bool{}}
 		}
-		a.firewalld.inSync[r] = known
+		a.firewalld.inSync[e.rule] = known && !e.remove
 		return nil
 	}
 
 	slices.Reverse(plan.undo)
-	return a.changePort(ctx, s, r, "firewalld", guard.Undo{Commands: plan.undo}, nil, plan.commands)
+	return a.changePort(ctx, s, e, backendFirewalld, guard.Undo{Commands: plan.undo}, nil, plan.commands)
 }
 
-// firewalldPlan collects the commands that put a rule into effect.
+// firewalldPlan collects the commands that carry out an edit.
 type firewalldPlan struct {
-	rule        portRule
+	edit
 	defaultZone string
 
 	zones    []string // that get the rule
@@ -200,7 +200,7 @@ func (p *firewalldPlan) addConfiguration(ctx context.Context, s *converge.Step, 
 		banList := z.blocks && !z.hasInterfaces
 		wouldLiftBan := p.rule.open && banList
 		applies := z.active && !wouldLiftBan
-		if z.name == p.defaultZone || applies {
+		if z.name == p.defaultZone || applies || p.remove { // a zone that had the rule may be idle now
 			p.zones = append(p.zones, z.name)
 		}
 
@@ -219,9 +219,7 @@ func (p *firewalldPlan) addZone(z zone, flags []string) {
 		return slices.Concat([]string{"firewall-cmd"}, flags, []string{"--zone=" + z.name, option + richRule(r)})
 	}
 
-	// The new rule takes its ports away from the rules that have the opposite action for its source.
-	remaining := p.rule.subtractFromOpposing(z.rules)
-	wanted := sortRules(append(remaining, p.rule))
+	wanted := p.applyTo(z.rules)
 	for _, r := range wanted {
 		if !slices.Contains(z.rules, r) {
 			p.commands = append(p.commands, command(add, r))

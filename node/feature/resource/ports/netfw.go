@@ -229,21 +229,19 @@ func rulesNotIn(rules, other []guard.FirewallRule) (missing []guard.FirewallRule
 	return missing
 }
 
-func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r portRule) error {
+func (a *Action) editWindowsFirewall(ctx context.Context, s *converge.Step, e edit) error {
 	p, err := a.Windows.Read()
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
-	if err := p.checkRuleEffective(r); err != nil {
+	if err := p.checkRuleEffective(e.rule); err != nil && !e.remove {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
 
 	// One port rule can affect the translation of others, so recover all of them from the names of
-	// fleet's rules, merge r into them, and translate them again.
+	// fleet's rules, edit them, and translate them again.
 	has, origins := p.fleetRules()
-	remaining := r.subtractFromOpposing(origins)
-	merged := sortRules(append(remaining, r))
-	wanted := firewallRules(merged)
+	wanted := firewallRules(e.applyTo(origins))
 
 	missing := rulesNotIn(wanted, has)
 	extra := rulesNotIn(has, wanted)
@@ -253,7 +251,7 @@ func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r 
 
 	undo := guard.Undo{Firewall: &guard.SavedFirewall{Rules: has}}
 	apply := func() error { return a.SetWindowsRules(guard.SavedFirewall{Rules: wanted}) }
-	return a.changePort(ctx, s, r, "Windows Firewall", undo, apply, nil)
+	return a.changePort(ctx, s, e, backendWindows, undo, apply, nil)
 }
 
 // SetWindowsRules replaces fleet's firewall rules with the saved ones. It adds rules before it removes

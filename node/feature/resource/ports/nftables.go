@@ -63,8 +63,8 @@ func parseNftScript(script string) (rules []portRule) {
 	return rules
 }
 
-// ensureNftables applies r to both the stored script and the kernel's table.
-func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRule) error {
+// editNftables applies e to both the stored script and the kernel's table.
+func (a *Action) editNftables(ctx context.Context, s *converge.Step, e edit) error {
 	if s.Host.LookPath("nft") == "" {
 		return errInactive
 	}
@@ -90,14 +90,16 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 		}
 	}
 
-	// First take r's ports out of the rules that contradict it. That is enough to open a port to all
-	// sources, because the chain accepts by default.
+	// A rule that was added by hand may admit only a few sources, which the trace below would not notice.
+	const fixedRules = 2 // for loopback traffic and open connections
+	hasStrayRules := len(kernel.rules[ownChain]) > len(loaded)+fixedRules
+
+	// To open a port to all sources, it is enough to take it out of the rules that close it, because
+	// the chain accepts by default.
+	r := e.rule
 	stored := parseNftScript(string(script))
-	wanted := r.subtractFromOpposing(stored)
-	opensToAll := r.open && !r.source.IsValid()
-	if !opensToAll {
-		wanted = sortRules(append(wanted, r))
-	}
+	opensToAll := func(o portRule) bool { return o.open && !o.source.IsValid() }
+	wanted := slices.DeleteFunc(e.applyTo(stored), opensToAll)
 
 	// The loaded rules are known only by their comments. So even if they match, check their effect,
 	// by tracing a packet for each local address through fleet's chain.
@@ -105,8 +107,8 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 	if err != nil {
 		return err
 	}
-	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded)
-	if sameRules && kernel.withBaseChain(ownChain).check(r, targets) == nil {
+	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded) && !hasStrayRules
+	if sameRules && (e.remove || kernel.withBaseChain(ownChain).check(r, targets) == nil) {
 		return nil
 	}
 
@@ -118,7 +120,7 @@ func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRul
 	}
 	writeScript := func() error { return private.Replace(path, []byte(portsHeader+nftScript(wanted)), 0o600) }
 	loadScript := [][]string{{"nft", "-f", path}}
-	return a.changePort(ctx, s, r, "nftables", undo, writeScript, loadScript)
+	return a.changePort(ctx, s, e, backendNftables, undo, writeScript, loadScript)
 }
 
 // RestoreTable loads fleet's nftables table again, because the kernel loses it at a reboot.

@@ -58,68 +58,86 @@ func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
 	}
 	defer release()
 
-	if a.Windows != nil {
-		if backend != "auto" {
-			return fmt.Errorf("input backend: %s is not available on Windows; use auto", backend)
-		}
-		return a.ensureWindowsFirewall(ctx, s, r)
+	if a.Windows != nil && backend != "auto" {
+		return fmt.Errorf("input backend: %s is not available on Windows; use auto", backend)
 	}
-	return a.ensureLinuxFirewall(ctx, s, r, backend)
+	used, err := a.ensureRule(ctx, s, r, backend)
+	if err != nil {
+		return err
+	}
+
+	// The effect is checked in a pass that finds the rule in place.
+	if len(s.Differences) == 0 && a.Windows == nil {
+		if err := checkEffect(ctx, s, r, used); err != nil {
+			return err
+		}
+	}
+	return a.recordAndReplace(ctx, s, r, used)
 }
 
-// ensureLinuxFirewall uses the named backend, or for "auto", the first one that is active.
-func (a *Action) ensureLinuxFirewall(ctx context.Context, s *converge.Step, r portRule, backend string) error {
-	backends := []struct {
-		name   string
-		ensure func(context.Context, *converge.Step, portRule) error
-	}{
-		{"firewalld", a.ensureFirewalld},
-		{"ufw", a.ensureUFW},
-		{"nftables", a.ensureNftables},
+// The names of the backends. They are stored in ownersFile.
+const (
+	backendFirewalld = "firewalld"
+	backendUFW       = "ufw"
+	backendNftables  = "nftables"
+	backendWindows   = "Windows Firewall"
+)
+
+// A firewall is a backend.
+type firewall struct {
+	name  string
+	apply func(context.Context, *converge.Step, edit) error
+}
+
+// backends returns those of this system, in the order in which "auto" tries them.
+func (a *Action) backends() []firewall {
+	if a.Windows != nil {
+		return []firewall{{backendWindows, a.editWindowsFirewall}}
 	}
-	for _, b := range backends {
+	return []firewall{{backendFirewalld, a.editFirewalld}, {backendUFW, a.editUFW}, {backendNftables, a.editNftables}}
+}
+
+// ensureRule uses the named backend, or for "auto", the first one that is active. It returns its name.
+func (a *Action) ensureRule(ctx context.Context, s *converge.Step, r portRule, backend string) (used string, _ error) {
+	for _, b := range a.backends() {
 		if backend != "auto" && backend != b.name {
 			continue
 		}
-		switch err := b.ensure(ctx, s, r); {
-		case errors.Is(err, errInactive):
-			continue
-		case err != nil:
-			return err
-		case len(s.Differences) > 0: // the effect is checked in a pass that finds the rule in place
-			return nil
-		default:
-			return checkEffect(ctx, s, r, b.name)
+		if err := b.apply(ctx, s, edit{rule: r}); !errors.Is(err, errInactive) {
+			return b.name, err
 		}
 	}
 
-	if backend == "auto" || backend == "nftables" {
-		return errors.New("no firewall is available: firewalld and ufw are not in use, and nft is not installed")
+	if backend == "auto" || backend == backendNftables {
+		return "", errors.New("no firewall is available: firewalld and ufw are not in use, and nft is not installed")
 	}
-	return fmt.Errorf("%s is not active, and fleet does not enable a firewall", backend)
+	return "", fmt.Errorf("%s is not active, and fleet does not enable a firewall", backend)
 }
 
 // changePort runs commands under the guard. prepare, if not nil, runs first.
 func (a *Action) changePort(
-	ctx context.Context, s *converge.Step, r portRule, backend string, u guard.Undo, prepare func() error, commands [][]string,
+	ctx context.Context, s *converge.Step, e edit, backend string, u guard.Undo, prepare func() error, commands [][]string,
 ) error {
+	r := e.rule
+	c := guard.Change{ID: backend + " " + r.String(), Undo: u}
+	what, closes := "close", true
+	switch {
+	case e.remove:
+		what, closes = fmt.Sprintf("remove the earlier rule %q", r), r.open
+		c.ID = "remove " + c.ID
+	case r.open:
+		what, closes = "open", false
+	}
+
 	// Closing fleet's own port to everyone is the likeliest way to lose the host. With MustVerify,
 	// the guard rejects the change if it cannot test connectivity.
 	ownPort := int(ownAddress(s).Port())
 	includesOwnPort := r.first <= ownPort && ownPort <= r.last
-	closesToAll := !r.open && r.source.Bits() <= 0 // no source, or a /0 prefix
-	c := guard.Change{
-		ID:         backend + " " + r.String(),
-		Undo:       u,
-		MustVerify: closesToAll && includesOwnPort,
-	}
+	anySource := r.source.Bits() <= 0 // no source, or a /0 prefix
+	c.MustVerify = closes && anySource && includesOwnPort
 
-	verb := "close"
-	if r.open {
-		verb = "open"
-	}
 	apply := func() error { return runFirewallCommands(ctx, s, prepare, commands) }
-	return s.Change(verb+" in "+backend, func() error { return a.Guard.Protect(ctx, s, c, apply) })
+	return s.Change(what+" in "+backend, func() error { return a.Guard.Protect(ctx, s, c, apply) })
 }
 
 // runFirewallCommands calls prepare, if it is not nil, and then runs the commands until one fails.
@@ -161,11 +179,11 @@ func checkEffect(ctx context.Context, s *converge.Step, r portRule, backend stri
 
 	// If the rules of firewalld or ufw could not be listed, the one that closes the port is missing
 	// too, and the port would wrongly appear open.
-	if !r.open && backend != "nftables" && !rules.has(backend) {
+	if !r.open && backend != backendNftables && !rules.has(backend) {
 		return nil
 	}
 
-	rules.trustUFW = backend == "ufw" // its user rules have already been checked in its own files
+	rules.trustUFW = backend == backendUFW // its user rules have already been checked in its own files
 	targets, err := localTargets(r, ownAddress(s).Addr())
 	if err != nil {
 		return err

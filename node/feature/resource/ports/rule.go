@@ -69,6 +69,12 @@ func (r portRule) sharesPorts(o portRule) bool {
 	return r.protocol == o.protocol && r.first <= o.last && o.first <= r.last
 }
 
+// isPartOf reports whether o has the same source and action as r, and all of its ports.
+func (r portRule) isPartOf(o portRule) bool {
+	sameKind := r.open == o.open && r.source == o.source && r.protocol == o.protocol
+	return sameKind && o.first <= r.first && r.last <= o.last
+}
+
 // subtractFromOpposing removes r's ports from the rules that have the same source and the opposite action,
 // splitting port ranges as needed.
 func (r portRule) subtractFromOpposing(rules []portRule) (rest []portRule) {

@@ -193,6 +193,19 @@ func planUFW(rules []ufwRule, offset int, r portRule) (commands [][]string, foun
 	return append(commands, add), nil
 }
 
+// planUFWRemoval returns the command that deletes r, if fleet has added it. foreign reports that
+// someone else has. The arguments are as in planUFW.
+func planUFWRemoval(rules []ufwRule, offset int, r portRule) (commands [][]string, foreign bool) {
+	i := slices.IndexFunc(rules, func(u ufwRule) bool { return u.sameMatch(r) && u.allows() == r.open })
+	switch {
+	case i < 0:
+		return nil, false
+	case !rules[i].own:
+		return nil, true
+	}
+	return [][]string{{"ufw", "--force", "delete", strconv.Itoa(offset + i + 1)}}, false
+}
+
 // isLoaded asks iptables or ip6tables whether the kernel has the last of u's iptables rules.
 func (u ufwRule) isLoaded(ctx context.Context, s *converge.Step, program string) bool {
 	if len(u.iptables) == 0 {
@@ -228,12 +241,13 @@ func (f ufwFamily) ruleFor(r portRule) (_ portRule, needed bool) {
 type ufwChange struct {
 	commands     [][]string
 	needsReload  bool              // the rule is in ufw's files, but not in the kernel
+	foreign      bool              // the rule to remove is not fleet's
 	oldFiles     []guard.SavedFile // for a rollback
 	rulesCounted int               // how many rules the families so far have
 }
 
-// addFamily plans r for one family. It must be called in the order of ufwFamilies.
-func (c *ufwChange) addFamily(ctx context.Context, s *converge.Step, family ufwFamily, r portRule) error {
+// addFamily plans e for one family. It must be called in the order of ufwFamilies.
+func (c *ufwChange) addFamily(ctx context.Context, s *converge.Step, family ufwFamily, e edit) error {
 	content, err := os.ReadFile(family.path)
 	if err != nil {
 		return err
@@ -245,17 +259,33 @@ func (c *ufwChange) addFamily(ctx context.Context, s *converge.Step, family ufwF
 	offset := c.rulesCounted
 	c.rulesCounted += len(rules)
 
-	familyRule, needed := family.ruleFor(r)
+	familyRule, needed := family.ruleFor(e.rule)
 	if !needed {
 		return nil
 	}
-	commands, existing := planUFW(rules, offset, familyRule)
+
+	// A rule without a source and one for 0.0.0.0/0 are the same IPv4 rule in ufw.
+	needsSameRule := func(kept portRule) bool {
+		keptInFamily, _ := family.ruleFor(kept)
+		return keptInFamily == familyRule
+	}
+
+	var commands [][]string
+	switch {
+	case !e.remove:
+		var existing *ufwRule
+		commands, existing = planUFW(rules, offset, familyRule)
+		if existing != nil && !existing.isLoaded(ctx, s, family.program) {
+			c.needsReload = true
+		}
+	case !slices.ContainsFunc(e.kept, needsSameRule):
+		var foreign bool
+		commands, foreign = planUFWRemoval(rules, offset, familyRule)
+		c.foreign = c.foreign || foreign
+	}
 
 	// Adding or deleting an IPv4 rule renumbers all IPv6 rules, so the IPv6 commands must run first.
 	c.commands = slices.Concat(commands, c.commands)
-	if existing != nil && !existing.isLoaded(ctx, s, family.program) {
-		c.needsReload = true
-	}
 	return nil
 }
 
@@ -272,15 +302,15 @@ func checkUFWActive(ctx context.Context, s *converge.Step) error {
 	return err
 }
 
-// ensureUFW puts r into effect for IPv4, IPv6 or both, depending on r's source. It returns
+// editUFW applies e for IPv4, IPv6 or both, depending on its rule's source. It returns
 // errInactive if ufw is not the active firewall.
-func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) error {
+func (a *Action) editUFW(ctx context.Context, s *converge.Step, e edit) error {
 	if err := checkUFWActive(ctx, s); err != nil {
 		return err
 	}
 
 	ipv6 := strings.EqualFold(readConfigValue("/etc/default/ufw", "IPV6"), "yes")
-	if r.source.Addr().Is6() && !ipv6 {
+	if e.rule.source.Addr().Is6() && !ipv6 && !e.remove {
 		return fmt.Errorf("%s: IPv6 is disabled in /etc/default/ufw", s.Subject)
 	}
 
@@ -289,7 +319,12 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		if family.all.Is6() && !ipv6 {
 			break
 		}
-		if err := change.addFamily(ctx, s, family, r); err != nil {
+		if err := change.addFamily(ctx, s, family, e); err != nil {
+			return err
+		}
+	}
+	if change.foreign {
+		if err := reportKept(s, e.rule, "fleet did not add it to ufw"); err != nil {
 			return err
 		}
 	}
@@ -305,5 +340,5 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 
 	// To undo the change, the guard restores the rule files, and reloads them.
 	undo := guard.Undo{Files: change.oldFiles, Commands: [][]string{reload}}
-	return a.changePort(ctx, s, r, "ufw", undo, nil, commands)
+	return a.changePort(ctx, s, e, backendUFW, undo, nil, commands)
 }
