@@ -88,6 +88,11 @@ func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
+	var leftovers []fleet.Warning
+	for _, name := range c.Args().Slice() {
+		leftovers = append(leftovers, associations.RemovalLeftovers(c.Context, api, name)...)
+	}
+
 	// Names that were already deleted get a note, even if another name fails.
 	alreadyDeleted, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
 	for _, notFound := range alreadyDeleted {
@@ -107,6 +112,7 @@ func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if anyRemoved {
 		env.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})
 	}
+	env.WarningLines(leftovers)
 	return nil
 }
 

@@ -141,6 +141,7 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 
 		// An association that could change hosts despite --check must not be rolled out.
 		pause := opt.Paused.Get(c) || in.Paused || len(draft.UnsafeCheck()) > 0
+		env.WarningLines(draft.Leftovers())
 		impact := associations.ImpactOf(c.Context, api, in.Name, a, owner)
 		if err := confirmImpact(env, c, in.Name, impact, pause); err != nil {
 			return err
@@ -178,7 +179,7 @@ func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associat
 		dropped := display.Truncate(nodeset.Fold(impact.Dropped), display.MaxHostList)
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this change removes %s from %s: %s", name, display.Count(n, "host"), dropped),
-			Remedy:  "if that is not intended, correct the labels or host names and put it again",
+			Remedy:  "hosts keep what it has applied; if that is not intended, correct the labels or host names and put it again",
 		}})
 	}
 	if pause {

@@ -53,6 +53,7 @@ func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 			drafts[item.Name] = linter.Add(item.Name, a, files[item.Key()])
 		}
 	}
+	p.warnOfLeftovers(ctx, api, drafts)
 	if len(drafts) == 0 {
 		return
 	}
@@ -66,6 +67,19 @@ func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	p.pauseUnsafeChecks(drafts)
 	p.addAssociationMistakes(drafts)
 	p.findFailedRollouts(ctx, api, files)
+}
+
+// warnOfLeftovers names what hosts keep although the plan's associations stop managing it.
+func (p *Plan) warnOfLeftovers(ctx context.Context, api *client.Client, drafts map[string]*associations.Draft) {
+	for _, c := range p.Changes {
+		switch {
+		case c.Type != fleet.AssociationType:
+		case c.Change == Remove:
+			p.warnings = append(p.warnings, associations.RemovalLeftovers(ctx, api, c.Name)...)
+		case c.Change == Update && drafts[c.Name] != nil:
+			p.warnings = append(p.warnings, drafts[c.Name].Leftovers()...)
+		}
+	}
 }
 
 func (p *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {

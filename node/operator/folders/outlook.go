@@ -143,7 +143,7 @@ func (o *Outlook) addAssociationEffects(impact associations.Impact, a *fleet.Ass
 		o.warnf("%s", note)
 	}
 	if len(impact.Dropped) > 0 {
-		o.warnf("these hosts stop applying it: %.500s", nodeset.Fold(impact.Dropped))
+		o.warnf("these hosts stop applying it, and keep what it has applied: %.500s", nodeset.Fold(impact.Dropped))
 	}
 	if impact.Repeats {
 		o.warnf("saving runs it again on the hosts that have already applied it")

@@ -1,0 +1,83 @@
+package associations
+
+// Hosts keep what an association has applied after an edit drops it, or after the association is removed.
+// This file names those things. The results are advisory, so read errors are ignored.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"fleet/node/api/client"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/operator"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/targets"
+)
+
+// Leftovers warns about what the active version has set up, and d no longer manages. It is for a Draft
+// that is about to be stored.
+func (d *Draft) Leftovers() (warnings []fleet.Warning) {
+	active := activeDraft(d.linter.ctx, d.linter.api, d.name)
+	if active == nil || d.err != nil {
+		return nil
+	}
+	resources, rules := active.steps.Leftovers(d.steps)
+
+	// A host removes the earlier rules in the last port step of the new version.
+	hasPortStep := slices.ContainsFunc(d.steps.Claims, func(c document.Claim) bool { return c.PortRule() != "" })
+	if !hasPortStep {
+		return leftoverWarnings(d.name, "hosts keep", resources, rules)
+	}
+
+	warnings = leftoverWarnings(d.name, "hosts keep", resources, nil)
+	if len(rules) == 0 {
+		return warnings
+	}
+	if old := d.hostsWhere(targets.Before060); len(old) > 0 {
+		who := fmt.Sprintf("hosts older than 0.6.0 (%s) keep", fleet.FewOf(targets.Names(old)))
+		warnings = append(warnings, leftoverWarnings(d.name, who, nil, rules)...)
+	}
+	return warnings
+}
+
+// RemovalLeftovers warns about what hosts keep if an association is removed. Call it beforehand.
+func RemovalLeftovers(ctx context.Context, api *client.Client, name string) []fleet.Warning {
+	active := activeDraft(ctx, api, name)
+	if active == nil {
+		return nil
+	}
+	resources, rules := active.steps.Leftovers(document.Inspection{})
+	return leftoverWarnings(name, "hosts keep", resources, rules)
+}
+
+// activeDraft inspects the version that hosts apply. It returns nil if there is none.
+func activeDraft(ctx context.Context, api *client.Client, name string) *Draft {
+	found, _ := api.Associations(ctx, name)
+	if len(found) == 0 || found[0].ActiveVersion == 0 {
+		return nil
+	}
+	a, err := Active(ctx, api, &found[0])
+	if err != nil {
+		return nil
+	}
+	return NewLinter(ctx, api, definitions.Store(ctx, api)).Add(name, a, definitions.File{})
+}
+
+// leftoverWarnings lists port rules apart from other resources, because each can keep access open.
+func leftoverWarnings(name, whoKeeps string, resources, rules []string) (warnings []fleet.Warning) {
+	if len(rules) > 0 {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("association %s: %s firewall rules that it no longer manages: %s", name, whoKeeps, operator.Some(rules)),
+			Remedy:  "to reverse one, run Fleet-Port with the same Port and Source, and the opposite State",
+		})
+	}
+	if len(resources) > 0 {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("association %s: %s what it no longer manages: %s", name, whoKeeps, operator.Some(resources)),
+			Remedy:  "to remove something, apply a step with state: absent, removeGroups or exclusiveKeys",
+		})
+	}
+	return warnings
+}
