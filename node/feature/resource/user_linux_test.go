@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
@@ -221,4 +222,36 @@ func TestBusyLeaverIsLocked(t *testing.T) {
 	}
 	r.wantRecord("shadow", "ann", fieldExpires, "1")
 	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:1500 ")
+}
+
+// The keys are in place, but sshd refuses the account itself.
+func TestKeysOfUnusableAccount(t *testing.T) {
+	r := newUserRig(t)
+	keys := rigInputs{"name": "ann", "home": r.path("home/ann"), "authorizedKeys": testPublicKey(1)}
+	r.reports(ensureUser, keys, "create")
+
+	r.reports(ensureUser, rigInputs{"name": "ann", "locked": true}, "lock")
+	if got := r.run(t.Context(), ensureUser, keys); !strings.Contains(got.stderr, "has expired") {
+		t.Errorf("got %+v, want a warning that the account has expired", got)
+	}
+
+	r.reports(ensureUser, rigInputs{"name": "ann", "shell": "/bin/gone", "locked": false}, "unlock")
+	r.refuses(ensureUser, keys, "/bin/gone does not exist", r.tree)
+}
+
+// A lock keeps new sessions out, but does not end those that are open.
+func TestLockNamesRunningProcesses(t *testing.T) {
+	r := newUserRig(t)
+	r.reports(ensureUser, rigInputs{"name": "ann", "uid": "54321"}, "create")
+	session := exec.Command("sleep", "600")
+	session.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 54321, Gid: 54321}}
+	r.must(session.Start())
+	defer session.Wait()
+	defer session.Process.Kill()
+
+	got := r.run(t.Context(), ensureUser, rigInputs{"name": "ann", "locked": true})
+
+	if !strings.Contains(got.stderr, "ps -fu 54321") {
+		t.Errorf("got %+v, want a warning about the user's processes", got)
+	}
 }

@@ -32,12 +32,17 @@ const (
 	accountFields = 9
 )
 
+// parseRecord splits a line. Every field can be indexed, even if the line is short.
+func parseRecord(line string) []string {
+	record := make([]string, accountFields)
+	copy(record, strings.Split(strings.TrimSuffix(line, "\n"), ":"))
+	return record
+}
+
 // findRecord returns the first line of a database that has a value in a field, or nil.
 func findRecord(database string, field int, value string) []string {
 	for line := range strings.Lines(database) {
-		record := make([]string, accountFields) // every field can be indexed, even in a short line
-		copy(record, strings.Split(strings.TrimSuffix(line, "\n"), ":"))
-		if record[field] == value {
+		if record := parseRecord(line); record[field] == value {
 			return record
 		}
 	}
@@ -107,6 +112,7 @@ func (db Database) lookUpRecord(ctx context.Context, s *converge.Step, database,
 const (
 	earlierExpiry = "expiry" // the expiry day before it was locked
 	earlierGroup  = "group"  // the ID of the group of its name, if that existed before it
+	formerIDs     = "former" // not of one account: the records that have left a database; see formerids_linux.go
 )
 
 func accountNoteFile(s *converge.Step, kind, name string) string {

@@ -56,10 +56,13 @@ func (db Database) EnsureGroup(ctx context.Context, s *converge.Step) error {
 		if absent {
 			return nil
 		}
-		command := []string{"groupadd"}
-		if gid != "" {
-			command = append(command, "-g", gid)
+		id := []string{"-g", gid}
+		if gid == "" {
+			if id, err = db.idOptions(ctx, s, "group", name, system); err != nil {
+				return err
+			}
 		}
+		command := append([]string{"groupadd"}, id...)
 		if system {
 			command = append(command, "-r")
 		}
@@ -72,9 +75,18 @@ func (db Database) EnsureGroup(ctx context.Context, s *converge.Step) error {
 		return nil
 	case group[fieldID] == "0":
 		return fmt.Errorf("refusing to remove or renumber %s, which is the superuser's group", name)
-	case absent:
-		return change("remove", "groupdel")
-	default:
-		return change(fmt.Sprintf("set gid %s (was %s)", gid, group[fieldID]), "groupmod", "-g", gid)
 	}
+
+	if err := noteFormer(s, "group", group); err != nil {
+		return err
+	}
+	if absent {
+		err = change("remove", "groupdel")
+	} else {
+		err = change(fmt.Sprintf("set gid %s (was %s)", gid, group[fieldID]), "groupmod", "-g", gid)
+	}
+	if err == nil {
+		s.Remark("its files keep the group ID %s, which groupadd can give to a new group; find them with: find / -xdev -gid %[1]s", group[fieldID])
+	}
+	return err
 }

@@ -152,7 +152,24 @@ func (u *userSpec) ensureKeys(ctx context.Context, s *converge.Step, account []s
 	if err := sshd.checkAccess(primary, home, uid); err != nil {
 		return fmt.Errorf("%s: sshd would refuse the keys: %w", s.Subject, err)
 	}
-	return nil
+	return u.checkLogin(s, account)
+}
+
+// checkLogin looks for reasons why sshd would refuse an account whatever its keys are.
+func (u *userSpec) checkLogin(s *converge.Step, account []string) error {
+	if u.lock {
+		return nil
+	}
+	if err := u.checkShell(s, account[fieldShell]); err != nil {
+		return err
+	}
+
+	// The step does not manage the expiry day, and someone may have set it on purpose.
+	expired, err := u.db.Expired(u.name)
+	if expired {
+		s.Remark("sshd refuses the keys, because the account is locked or has expired")
+	}
+	return err
 }
 
 // cleanOtherKeyFiles applies removeKeys to the files that sshd reads besides primary.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -12,8 +14,8 @@ import (
 
 // removeOrLock removes an account. That fails while the user has processes, so with the input
 // locked it then ends the user's access instead. The step still fails, because the account remains.
-func (u *userSpec) removeOrLock(ctx context.Context, s *converge.Step) error {
-	removeErr := u.remove(ctx, s)
+func (u *userSpec) removeOrLock(ctx context.Context, s *converge.Step, uid string) error {
+	removeErr := u.remove(ctx, s, uid)
 	if removeErr == nil || !u.lock {
 		return removeErr
 	}
@@ -24,7 +26,7 @@ func (u *userSpec) removeOrLock(ctx context.Context, s *converge.Step) error {
 		return errors.Join(removeErr, err)
 	}
 
-	lockErr := u.ensurePassword(ctx, s)
+	lockErr := u.ensurePassword(ctx, s, account)
 	keysErr := u.removeAllKeys(ctx, s, account)
 	if lockErr != nil || keysErr != nil {
 		return errors.Join(removeErr, lockErr, keysErr)
@@ -43,4 +45,13 @@ func (u *userSpec) removeAllKeys(ctx context.Context, s *converge.Step, account 
 
 	withoutKeys := userSpec{db: u.db, name: u.name, exclusive: true}
 	return withoutKeys.ensureKeys(ctx, s, account)
+}
+
+// hasProcesses reports whether a process runs under a user ID.
+func hasProcesses(uid string) bool {
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	return slices.ContainsFunc(processes, func(dir string) bool {
+		var st unix.Stat_t
+		return unix.Stat(dir, &st) == nil && fmt.Sprint(st.Uid) == uid
+	})
 }

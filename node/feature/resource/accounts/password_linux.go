@@ -9,7 +9,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"strconv"
 	"strings"
+	"time"
 
 	"fleet/node/feature/resource/converge"
 )
@@ -36,7 +39,7 @@ func parseLoginState(shadow []string) loginState {
 }
 
 // ensurePassword sets the password hash and the lock.
-func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
+func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step, account []string) error {
 	if u.hash == "" && !u.lock && !u.unlock {
 		return nil
 	}
@@ -57,11 +60,31 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
 
 	switch {
 	case u.unlock:
-		return u.unlockAccount(ctx, s, login)
+		err = u.unlockAccount(ctx, s, login)
 	case u.lock:
-		return u.lockAccount(ctx, s, login)
+		err = u.lockAccount(ctx, s, login, account[fieldID])
 	}
-	return nil
+
+	// PAM reads /etc/shadow only if /etc/passwd has an x in place of the password.
+	if err == nil && len(s.Differences) == 0 && account[fieldPassword] != "x" {
+		return fmt.Errorf("%s: its password field in /etc/passwd overrides /etc/shadow; replace that field with x", s.Subject)
+	}
+	return err
+}
+
+// Expired reports whether a local account is past its expiry day, as after a lock.
+func (db Database) Expired(name string) (bool, error) {
+	shadow, err := db.localRecord("shadow", fieldName, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if shadow == nil {
+		return false, err
+	}
+
+	const secondsPerDay = 24 * 60 * 60
+	day, _ := strconv.ParseInt(shadow[fieldExpires], 10, 64) // 0 if it never expires
+	return day > 0 && day <= time.Now().Unix()/secondsPerDay, nil
 }
 
 // newHashNeedsMark reports whether a new password must be stored with the "!" mark. chpasswd
@@ -95,7 +118,7 @@ func (u *userSpec) unlockAccount(ctx context.Context, s *converge.Step, login lo
 }
 
 // lockAccount sets both parts of a lock, after saving the current expiry day for unlockAccount.
-func (u *userSpec) lockAccount(ctx context.Context, s *converge.Step, login loginState) error {
+func (u *userSpec) lockAccount(ctx context.Context, s *converge.Step, login loginState, uid string) error {
 	if login.marked && login.expiry == lockedSince {
 		return nil // already locked
 	}
@@ -104,6 +127,9 @@ func (u *userSpec) lockAccount(ctx context.Context, s *converge.Step, login logi
 		if err := noteAccount(s, earlierExpiry, u.name, login.expiry); err != nil {
 			return fmt.Errorf("%s: record the expiry date: %w", s.Subject, err)
 		}
+	}
+	if hasProcesses(uid) {
+		s.Remark("a lock does not end its running processes and sessions; list them with: ps -fu %s", uid)
 	}
 	return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02") // lockedSince as a date
 }

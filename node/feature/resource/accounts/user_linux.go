@@ -49,12 +49,15 @@ func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
 	case superuser && (u.absent || u.lock || unprivilegedID):
 		return fmt.Errorf("refusing to remove, lock or renumber %s, which is the superuser", u.name)
 	case u.absent && account == nil:
-		return nil
+		return u.checkFormerHome(s)
 	case u.absent:
-		return u.removeOrLock(ctx, s)
+		if err := noteFormer(s, "passwd", account); err != nil {
+			return err
+		}
+		return u.removeOrLock(ctx, s, account[fieldID])
 	}
 
-	if err := u.checkShell(s); err != nil {
+	if err := u.checkShell(s, u.shell); err != nil {
 		return err
 	}
 	if err := u.checkNewHome(s, account); err != nil {
@@ -73,7 +76,7 @@ func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
 	if account == nil {
 		return err // nil unless the file was unreadable
 	}
-	if err := u.ensurePassword(ctx, s); err != nil {
+	if err := u.ensurePassword(ctx, s, account); err != nil {
 		return err
 	}
 	return u.ensureKeys(ctx, s, account)
@@ -87,7 +90,7 @@ func (u *userSpec) createOrModify(ctx context.Context, s *converge.Step, account
 	}
 
 	if account == nil {
-		args, err = u.creationOptions(s, args)
+		args, err = u.creationOptions(ctx, s, args)
 		if err != nil {
 			return err
 		}
@@ -101,20 +104,23 @@ func (u *userSpec) createOrModify(ctx context.Context, s *converge.Step, account
 		fmt.Fprintf(s.Stderr,
 			"warning: the files of %s outside its home directory keep the user ID %s; find them with: find / -xdev -uid %[2]s\n",
 			u.name, account[fieldID])
+		if err := noteFormer(s, "passwd", account); err != nil {
+			return err
+		}
 	}
 	return u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
 }
 
 // checkShell fails if the account is to have SSH keys, but its shell does not exist.
-func (u *userSpec) checkShell(s *converge.Step) error {
-	if len(u.keys) == 0 || u.shell == "" {
+func (u *userSpec) checkShell(s *converge.Step, shell string) error {
+	if len(u.keys) == 0 || shell == "" {
 		return nil
 	}
-	if s.Check || mayInstallLater(s) {
+	if s.Check || mayInstallLater(s, shell) {
 		return nil
 	}
-	if _, err := os.Stat(u.shell); err != nil {
-		return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.Subject, u.shell)
+	if _, err := os.Stat(shell); err != nil {
+		return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.Subject, shell)
 	}
 	return nil
 }
@@ -192,7 +198,14 @@ func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []
 
 // creationOptions adds the options that only useradd takes to args. Except in check mode, it also
 // writes the note earlierGroup.
-func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, error) {
+func (u *userSpec) creationOptions(ctx context.Context, s *converge.Step, args []string) ([]string, error) {
+	if u.uid == "" {
+		id, err := u.db.idOptions(ctx, s, "passwd", u.name, u.system)
+		if err != nil {
+			return nil, err
+		}
+		args = append(args, id...)
+	}
 	if u.system {
 		args = append(args, "-r")
 	}
@@ -223,10 +236,11 @@ func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, e
 }
 
 // remove deletes the account and its notes.
-func (u *userSpec) remove(ctx context.Context, s *converge.Step) error {
+func (u *userSpec) remove(ctx context.Context, s *converge.Step, uid string) error {
 	if err := u.change(ctx, s, "remove", "userdel"); err != nil {
 		return err
 	}
+	s.Remark("its files keep the user ID %s, which useradd can give to a new account; find them with: find / -xdev -uid %[1]s", uid)
 	if s.Check {
 		return nil
 	}
@@ -255,8 +269,7 @@ func (u *userSpec) restoreEarlierGroup(ctx context.Context, s *converge.Step) er
 }
 
 // mayInstallLater reports whether a later step of the document could install the shell.
-func mayInstallLater(s *converge.Step) bool {
-	shell := fmt.Sprint(s.Step.Inputs["shell"])
+func mayInstallLater(s *converge.Step, shell string) bool {
 	next := slices.Index(s.Siblings.Steps, s.Step) + 1
 	return slices.ContainsFunc(s.Siblings.Steps[next:], func(later *document.Step) bool {
 		// A step that is not a declarative resource, such as a script, can do anything.
