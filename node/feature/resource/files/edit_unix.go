@@ -11,12 +11,14 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"fleet/node/document"
 	"fleet/node/feature/resource/safefile"
+	"fleet/node/fleet"
 )
 
 func ensureLine(ctx context.Context, s *fileStep) error {
@@ -26,6 +28,11 @@ func ensureLine(ctx context.Context, s *fileStep) error {
 			return errors.New("input line has several lines; use the action fleet:block")
 		}
 		t.setLine(in, line)
+
+		// Some programs use the first value of a setting, and others the last. The text may be confidential.
+		if rivals := t.rivalsOf(in, line); len(rivals) > 0 {
+			s.step.Remark("other lines also match regexp, and may override the managed one: line %s", fleet.FewOf(rivals))
+		}
 		return nil
 	})
 }
@@ -208,6 +215,22 @@ func (t *lines) setLine(in document.Edit, line string) {
 	case len(t.find(equalTo(line))) == 0:
 		t.insert(in, line)
 	}
+}
+
+// rivalsOf returns the numbers of the lines that in.Match selects, and that differ from line. Comments do
+// not count, because a pattern such as "^#?Port " selects them only to find the place.
+func (t *lines) rivalsOf(in document.Edit, line string) (numbers []string) {
+	if in.Match == nil || in.Absent {
+		return nil
+	}
+	for _, i := range t.find(in.Match.MatchString) {
+		other := strings.TrimSpace(t.all[i])
+		isComment := slices.ContainsFunc([]string{"#", ";", "//", "--"}, func(mark string) bool { return strings.HasPrefix(other, mark) })
+		if !isComment && !slices.Equal(strings.Fields(other), strings.Fields(line)) {
+			numbers = append(numbers, strconv.Itoa(i+1))
+		}
+	}
+	return numbers
 }
 
 // setBlock puts text between the marker lines in.Begin and in.End, and adds those if they are missing.

@@ -23,6 +23,8 @@ import (
 
 	"fleet/node/feature/resource/converge"
 	"fleet/node/feature/resource/safefile"
+	"fleet/node/fleet"
+	"fleet/node/system/filecaps"
 )
 
 const (
@@ -142,13 +144,15 @@ func (f *fileSpec) ensureEntry(ctx context.Context, s *fileStep, e *safefile.Ent
 		}
 	}
 	if len(c.what) == 0 {
-		return nil
+		return f.checkACL(s, e)
 	}
 
 	if c.replace && f.kind == unix.S_IFREG {
 		s.printDiff(e, f.bytes, fromStep)
 	}
-	f.warnOfSideEffects(s, e, c)
+	if err := f.warnOfSideEffects(s, e, c); err != nil {
+		return err
+	}
 
 	description := strings.Join(c.what, ", ")
 	return s.step.Change(description, func() error {
@@ -156,7 +160,28 @@ func (f *fileSpec) ensureEntry(ctx context.Context, s *fileStep, e *safefile.Ent
 	})
 }
 
-func (f *fileSpec) warnOfSideEffects(s *fileStep, e *safefile.Entry, c fileChange) {
+// checkACL sets s.unmet if an entry has the step's mode, but an ACL gives more access. The ACL is not
+// removed: no input can declare one, so a service may depend on it.
+func (f *fileSpec) checkACL(s *fileStep, e *safefile.Entry) error {
+	if f.kind == kindAbsent || !f.setsMode() {
+		return nil
+	}
+	own, inherited, err := e.HiddenAccess()
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.step.Subject, err)
+	}
+
+	if len(inherited) > 0 {
+		s.step.Remark("the default ACL of its directory also gives access to %s", fleet.FewOf(inherited))
+	}
+	if len(own) > 0 && s.unmet == nil {
+		s.unmet = fmt.Errorf("%s: its ACL gives %s more access than the mode %04o; remove the ACL with setfacl -b, or omit mode",
+			s.step.Subject, fleet.FewOf(own), f.want.Mode)
+	}
+	return nil
+}
+
+func (f *fileSpec) warnOfSideEffects(s *fileStep, e *safefile.Entry, c fileChange) error {
 	if c.replace && e.Kind() == unix.S_IFREG && e.Stat.Nlink > 1 {
 		fmt.Fprintf(s.step.Stderr, "warning: %s has other hard links, which keep the old content\n", f.path)
 	}
@@ -165,4 +190,15 @@ func (f *fileSpec) warnOfSideEffects(s *fileStep, e *safefile.Entry, c fileChang
 	if e.Kind() == kindAbsent && defaultMode && e.InheritsACL() {
 		fmt.Fprintf(s.step.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.Mode)
 	}
+
+	stays := e.Kind() == unix.S_IFREG && f.kind == unix.S_IFREG
+	newOwner := c.to.UID != e.Permissions().UID || c.to.GID != e.Permissions().GID
+	if !stays || (!c.replace && !newOwner) {
+		return nil
+	}
+	capabilities, err := filecaps.Of(e.File)
+	if capabilities != "" {
+		s.step.Remark("it loses its file capabilities; to restore them, run setcap '%s' on it", capabilities)
+	}
+	return err
 }

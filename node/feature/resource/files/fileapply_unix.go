@@ -68,7 +68,7 @@ func (f *fileSpec) applyWithoutCopy(e *safefile.Entry, c fileChange) error {
 	case f.kind == kindAbsent:
 		return e.Remove()
 	case !c.replace: // only the permissions differ
-		return c.to.Apply(e.File)
+		return e.SetPermissions(c.to)
 	case f.kind == unix.S_IFDIR:
 		return e.Mkdir(c.to)
 	}

@@ -38,10 +38,15 @@ type fileStep struct {
 	rendered map[string]content
 	pending  bool // an earlier run changed the file without a successful reload
 	unloaded bool // an earlier run changed the file before the step named this service
+
+	// unmet is a difference that the last pass found, and that the step does not correct. It fails the
+	// step, but rolls nothing back.
+	unmet error
 }
 
 // ensure makes one pass of the step's action. It is a converge.Action.
 func (s *fileStep) ensure(ctx context.Context, _ *converge.Step) error {
+	s.unmet = nil
 	switch s.step.Step.Action {
 	case document.ActionFile:
 		return ensureFile(ctx, s)
@@ -132,7 +137,7 @@ func (tx *transaction) reportOf(member *document.Step) string {
 
 // reportResults prints the report of the first step, whose task is t, and stores those of the others.
 func (tx *transaction) reportResults(t *runcmd.Task, group []*document.Step, outcome runcmd.Outcome) {
-	rolledBack := tx.protected && outcome.State != fleet.Success
+	rolledBack := tx.protected && !tx.kept
 	for i, member := range group {
 		result := runcmd.Result{Outcome: outcome}
 		if !rolledBack {

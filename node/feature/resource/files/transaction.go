@@ -29,6 +29,7 @@ type transaction struct {
 
 	network   bool     // a changed file can cut the host off
 	protected bool     // the guard rolls the changes back if they fail
+	kept      bool     // the changes are final
 	newUnit   bool     // the service did not exist before
 	job       bool     // the service is a oneshot unit that never stays active
 	orphaned  bool     // the service is running, but the transaction removed its unit
@@ -59,8 +60,15 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	tx.kept = true
 	if !tx.steps[0].step.Check {
 		tx.recordLoaded()
+	}
+
+	for _, s := range tx.steps {
+		if s.unmet != nil {
+			return tx.wrapStepError(s, s.unmet)
+		}
 	}
 	return nil
 }

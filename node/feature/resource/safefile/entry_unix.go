@@ -133,10 +133,23 @@ func (p Permissions) Apply(f *os.File) error {
 	if err := unix.Fchown(fd(f), p.UID, p.GID); err != nil {
 		return fmt.Errorf("set the owner: %w", err)
 	}
+	return p.applyMode(f)
+}
+
+func (p Permissions) applyMode(f *os.File) error {
 	if err := unix.Fchmod(fd(f), uint32(p.Mode)); err != nil {
 		return fmt.Errorf("set the mode: %w", err)
 	}
 	return nil
+}
+
+// SetPermissions changes the entry in place. It leaves an unchanged owner and group alone, because any
+// chown drops a file's capabilities.
+func (e *Entry) SetPermissions(p Permissions) error {
+	if has := e.Permissions(); p.UID != has.UID || p.GID != has.GID {
+		return p.Apply(e.File)
+	}
+	return p.applyMode(e.File)
 }
 
 // DirectoryMode is the default for a new directory. As with mkdir, it inherits the setgid bit.
