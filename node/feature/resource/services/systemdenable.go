@@ -66,8 +66,21 @@ func (s *unitStep) disable(ctx context.Context, id, state string) error {
 		return s.step.Change(what, func() error { return s.systemctl(ctx, "disable", "--", id) })
 	case "enabled-runtime":
 		return s.step.Change(what, func() error { return s.systemctl(ctx, "disable", "--runtime", "--", id) })
+	case "disabled":
+		s.remarkOnStarters(ctx)
 	}
 	return nil
+}
+
+// remarkOnStarters names the enabled units that start a disabled one at boot, through Wants or Requires.
+// A socket or timer does not count, because its service is normally disabled.
+func (s *unitStep) remarkOnStarters(ctx context.Context) {
+	for name := range strings.FieldsSeq(s.unit["WantedBy"] + " " + s.unit["RequiredBy"]) {
+		state, _ := Systemd(s.step).EnabledState(ctx, name) //nolint:errcheck // as in setEnabled, the state decides
+		if state == "enabled" {
+			s.step.Remark("it is disabled, but %s starts it at boot", name)
+		}
+	}
 }
 
 // checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another

@@ -92,6 +92,7 @@ func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
 		if !fileDiffers {
 			return nil
 		}
+		s.Remark("the running value stays until the next boot")
 		return s.Change("remove from "+c.file, save)
 	}
 
