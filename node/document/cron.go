@@ -18,6 +18,8 @@ import (
 type Cron struct {
 	File *Step  // a step of ActionFile that writes or removes the job
 	User string // the account that runs the job; "" if it is removed
+
+	Job *crontab.Job // nil if it is removed
 }
 
 // CronPath returns the file that a resolved step of ActionCron manages.
@@ -51,7 +53,7 @@ func (s *Step) Cron() (Cron, error) {
 		return Cron{}, errors.New("environment: expected a list of NAME=VALUE")
 	}
 
-	job := crontab.Job{
+	job := &crontab.Job{
 		Schedule:    s.inputLine("schedule"),
 		User:        cmp.Or(s.inputLine("user"), "root"),
 		Command:     s.inputLine("command"),
@@ -66,7 +68,7 @@ func (s *Step) Cron() (Cron, error) {
 	file.Inputs["owner"] = "0" // root
 	file.Inputs["mode"] = "644"
 	file.Inputs["content"] = content
-	return Cron{File: file, User: job.User}, nil
+	return Cron{File: file, User: job.User, Job: job}, nil
 }
 
 // lintCron checks a step of ActionCron, unless it depends on a parameter.

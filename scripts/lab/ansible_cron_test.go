@@ -28,6 +28,9 @@ func TestAnsibleCron(t *testing.T) {
 		h.RunIn(lab.Input{Stdin: downloadDebs(t, "cron")}, "sh", "-ec", `cd /tmp; tar x; dpkg-deb -x cron_*.deb cron
 			cp -r cron/etc/pam.d /etc; cp cron/usr/sbin/cron /usr/sbin; cp cron/usr/bin/crontab /usr/bin
 			mkdir -p /etc/cron.d /var/spool/cron/crontabs`).OK()
+
+		// fleet requires a running cron. With a /run of its own, this one does not keep the probe's from starting.
+		h.Sh("systemd-run unshare --mount sh -c 'mount -t tmpfs none /run && exec /usr/sbin/cron -f'").OK()
 	}
 
 	ansibleSuite{

@@ -30,7 +30,10 @@ func (p *Part) ensureCron(ctx context.Context, s *converge.Step) error {
 
 	task := *s.Task
 	task.Step = job.File
-	return p.files.RunAlone(ctx, &task)
+	if err := p.files.RunAlone(ctx, &task); err != nil || job.Job == nil {
+		return err
+	}
+	return p.checkJobRuns(ctx, s, *job.Job)
 }
 
 // requireCron fails if cron or the user is missing. A check does not fail, because an earlier step

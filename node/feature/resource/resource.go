@@ -46,6 +46,7 @@ type Member interface {
 // system is how the actions reach the operating system.
 type system struct {
 	path     []string // where programs are looked up
+	proc     string   // has a directory for each process
 	services services.Manager
 	accounts accounts.Database
 	sysctl   sysctl.Paths
@@ -57,6 +58,7 @@ type system struct {
 func localSystem() system {
 	return system{
 		path:     converge.SystemPath(),
+		proc:     "/proc",
 		services: services.SystemManager(),
 		accounts: accounts.SystemDatabase(),
 		sysctl:   sysctl.SystemPaths(),
@@ -70,6 +72,7 @@ func localSystem() system {
 type Part struct {
 	host  converge.Host
 	guard *guard.Guard
+	proc  string // as in system
 
 	files    files.Actions
 	packages ospackages.Action
@@ -92,6 +95,7 @@ func newPart(host Host, sys system) *Part {
 
 	p := &Part{
 		host:     converge.Host{File: host.File, Address: address, Path: sys.path},
+		proc:     sys.proc,
 		services: sys.services,
 		accounts: sys.accounts,
 		ports:    ports.Action{Windows: sys.firewall},
