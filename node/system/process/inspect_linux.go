@@ -59,7 +59,8 @@ func readWords(path string) (words []string) {
 	return words
 }
 
-// KeepersBelow returns the keepers whose state is below dir. It leaves out one that this process runs under.
+// KeepersBelow returns the keepers whose state is below dir. It leaves out one that this process runs
+// under, and those of containers, where the same path is another directory.
 func KeepersBelow(dir string) (keepers []Identity) {
 	ancestors := map[int]bool{}
 	for s, err := readStat(os.Getpid()); err == nil && s.parent > 1; s, err = readStat(s.parent) {
@@ -70,11 +71,17 @@ func KeepersBelow(dir string) (keepers []Identity) {
 	for pid := range listPIDs() {
 		args := readWords(procFile(pid, "cmdline"))
 		isKeeper := len(args) > 2 && args[1] == KeeperCommand && strings.HasPrefix(args[2], prefix)
-		if isKeeper && !ancestors[pid] {
+		if isKeeper && !ancestors[pid] && sharesPIDNamespace(pid) {
 			keepers = append(keepers, Identify(pid))
 		}
 	}
 	return keepers
+}
+
+func sharesPIDNamespace(pid int) bool {
+	own, _ := os.Readlink("/proc/self/ns/pid") // a kernel without namespaces has neither link
+	other, _ := os.Readlink(procFile(pid, "ns/pid"))
+	return own == other
 }
 
 // StopKeepers makes keepers stop their children, as a cancellation does, and waits for them. A child
