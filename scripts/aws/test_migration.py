@@ -5,7 +5,10 @@ A second fleet stands in for AWS. Every job appends a line to a file, which is t
 
 import datetime
 import json
+import os
 import re
+
+import pytest
 
 from conftest import Shell, until
 from test_import import OFFLINE, empty_fleet, export, import_export
@@ -169,6 +172,7 @@ def append(path, line):
     path.write_text(path.read_text() + line + "\n")
 
 
+@pytest.mark.skipif("SKIP_LONGEST" in os.environ, reason="runs in make test-all; test_import.py covers the import")
 def test_untidy_account(tmp_path):
     witness = tmp_path / "ran"
     witness.touch()
