@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -82,7 +83,7 @@ func TestParsePasswd(t *testing.T) {
 		{line: "web:x:1001:1002:Web:/srv/web:/bin/sh:more"},
 	}
 	for _, test := range tests {
-		if got, ok := parsePasswd(test.line); got != test.want || ok != test.ok {
+		if got, ok := parsePasswd(test.line); !reflect.DeepEqual(got, test.want) || ok != test.ok {
 			t.Errorf("%q: got %+v, %v, want %+v, %v", test.line, got, ok, test.want, test.ok)
 		}
 	}
