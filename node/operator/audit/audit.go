@@ -22,7 +22,7 @@ import (
 // operator also finds people by their names at their identity provider.
 func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest,
 	each func(r *fleet.AuditRecord, line []byte) error) (_ *fleet.ListAuditResult, err error) {
-	req.Operators, err = withStoredNames(ctx, api, req.Operators)
+	req.Operators, err = WithStoredNames(ctx, api, req.Operators)
 	if err != nil {
 		return nil, err
 	}

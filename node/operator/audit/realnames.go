@@ -22,8 +22,8 @@ import (
 // unchangedName matches a user name that is stored as it is with any provider.
 var unchangedName = lazyregexp.New(`^[A-Za-z0-9][\w.@-]{0,30}$`)
 
-// withStoredNames returns the values of a filter by operator, and the stored names of the people whom they name.
-func withStoredNames(ctx context.Context, api *client.Client, typed []string) ([]string, error) {
+// WithStoredNames returns the values of a filter by operator, and the stored names of the people whom they name.
+func WithStoredNames(ctx context.Context, api *client.Client, typed []string) ([]string, error) {
 	mayDiffer := slices.DeleteFunc(slices.Clone(typed), func(name string) bool {
 		return unchangedName.MatchString(name) || personname.IsGenerated(name)
 	})

@@ -3,12 +3,14 @@ package sessions
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/audit"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/ssm"
@@ -141,6 +143,31 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 	return all, nil
 }
 
+// summariesByAnyName is like summaries, but req can have a person's real name. Unlike a command, a
+// summary has only the stored one, which the audit trail provides to those who may read it.
+func (r Reader) summariesByAnyName(ctx context.Context, req fleet.ListSessionSummariesRequest, limit int) (map[string]fleet.SessionSummary, error) {
+	if !req.OrPerson {
+		return r.summaries(ctx, req, limit)
+	}
+	names, err := audit.WithStoredNames(ctx, r.API, []string{req.Operator})
+	if fleet.KindOf(err) == fleet.Denied {
+		return r.summaries(ctx, req, limit)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	all := map[string]fleet.SessionSummary{}
+	for _, req.Operator = range names {
+		found, err := r.summaries(ctx, req, limit)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(all, found)
+	}
+	return all, nil
+}
+
 // List returns the newest sessions. q selects summaries; filters must select the
 // commands of the same operator and period.
 func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) (all []View, err error) {
@@ -166,7 +193,7 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 			return nil, err
 		}
 	}
-	summaries, err := r.summaries(ctx, q, limit)
+	summaries, err := r.summariesByAnyName(ctx, q, limit)
 	if err != nil {
 		return nil, err
 	}
