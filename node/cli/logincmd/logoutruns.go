@@ -19,7 +19,7 @@ import (
 // runsTimeout limits the search for unfinished runs, because logging out must work without the fleet.
 const runsTimeout = 3 * time.Second
 
-// confirmStoppingWork warns about the runs and jobs that a logout can stop, and asks in a terminal.
+// confirmStoppingWork warns about the runs, tokens and jobs that a logout can stop, and asks in a terminal.
 func confirmStoppingWork(env *cmdenv.Env, c *cli.Context, name string, opts client.Options) error {
 	warnings := logoutWarnings(c.Context, env.Store().Path(name), opts)
 	env.WarningLines(warnings)
@@ -49,6 +49,16 @@ func logoutWarnings(ctx context.Context, path string, opts client.Options) (warn
 			Message: fmt.Sprintf("your %s %.8s has not finished; logging out stops it if you started it on this machine", run.Type, run.Name),
 			Remedy:  "wait for it; work that a service account owns does not need your login",
 		})
+	}
+
+	activations, _ := access.Activations(ctx, api)
+	for _, a := range activations {
+		if a.Operator == string(api.Operator()) && access.Usable(a) {
+			warnings = append(warnings, fleet.Warning{
+				Message: "logging out ends your join token " + a.ActivationId + " if you created it on this machine",
+				Remedy:  "to keep it, stay logged in until its hosts have joined",
+			})
+		}
 	}
 
 	// Only the hosts know whether there are any jobs.
