@@ -76,7 +76,7 @@ func leftoverWarnings(name, whoKeeps string, resources, rules []string) (warning
 	if len(resources) > 0 {
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("association %s: %s what it no longer manages: %s", name, whoKeeps, operator.Some(resources)),
-			Remedy:  "to remove something, apply a step with state: absent, removeGroups or exclusiveKeys",
+			Remedy:  "to undo that, apply a step that reverses it, such as one with state: absent or removeGroups",
 		})
 	}
 	return warnings
