@@ -38,7 +38,7 @@ func (w *world) putEndedCommand(who, host string, c fleet.Command) {
 	txn.Commit()
 }
 
-func (w *world) putRole(name string, role fleet.AccessRole) {
+func (w *world) defineRole(name string, role fleet.AccessRole) {
 	w.define(fleet.RoleType, name, w.json(role))
 }
 
@@ -59,7 +59,7 @@ func TestPreviewSaysWhichProcessesRemain(t *testing.T) {
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
 	rule := fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}, Groups: []string{"sudo"}}
-	w.putRole("shell", fleet.AccessRole{Rules: []fleet.AccessRule{rule}})
+	w.defineRole("shell", fleet.AccessRole{Rules: []fleet.AccessRule{rule}})
 	w.putOperator(entry.PutOperatorV1{Name: "kim", PublicKey: publicKey("kim"), Roles: []string{"shell"}})
 
 	personal := func(groups ...string) fleet.Command {
@@ -86,7 +86,7 @@ func TestPreviewSaysWhichProcessesRemain(t *testing.T) {
 func TestPreviewNamesApprovedLeases(t *testing.T) {
 	w := newWorld(t)
 	w.putOperator(entry.PutOperatorV1{Name: "approver", PublicKey: publicKey("approver"), May: []string{policy.Read}})
-	w.putRole("dba", fleet.AccessRole{
+	w.defineRole("dba", fleet.AccessRole{
 		Rules:     []fleet.AccessRule{{Operations: []string{policy.StartSession}}},
 		Approvers: &fleet.Approvers{From: []string{"approver"}, Required: 1},
 	})
