@@ -5,6 +5,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/fleet"
+	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/folder"
 )
@@ -48,6 +50,11 @@ func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) e
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
+		leftovers := func() []fleet.Warning { return nil }
+		if n.Type == folder.Document {
+			leftovers = associations.WatchFollowers(c.Context, api, definitions.ChangedNames(items))
+		}
+
 		done, err := definitions.Put(c.Context, api, n.Type, items, nil)
 		if err != nil {
 			return err
@@ -55,6 +62,7 @@ func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) e
 
 		// The versions are stored, so the warnings about them apply even if printing fails.
 		WarnOfPinnedPuts(env, c, api, n.Type, done)
+		env.WarningLines(leftovers())
 		printErr := PrintPut(env, c, done, func(name string) string { return summaries[name] })
 		if n.Type == folder.Document {
 			NoteStaleRoles(env, c, api, definitions.ChangedNames(items), nil)

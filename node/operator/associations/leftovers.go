@@ -18,8 +18,40 @@ import (
 
 // Leftovers warns about what the active version has set up, and d no longer manages. It is for a Draft
 // that is about to be stored.
-func (d *Draft) Leftovers() (warnings []fleet.Warning) {
-	active := activeDraft(d.linter.ctx, d.linter.api, d.name)
+func (d *Draft) Leftovers() []fleet.Warning {
+	return d.leftoversOf(activeDraft(d.linter.ctx, d.linter.api, d.name))
+}
+
+// Follows reports whether a new version of one of the documents changes the association.
+func (d *Draft) Follows(documents []string) bool {
+	return d.a.FollowDocuments && slices.Contains(documents, d.a.Document)
+}
+
+// WatchFollowers notes what the associations that follow some documents manage now. Call the
+// result after those documents have changed, to warn about what the associations no longer manage.
+func WatchFollowers(ctx context.Context, api *client.Client, documents []string) (leftovers func() []fleet.Warning) {
+	var followers []*Draft
+	all, _ := List(ctx, api)
+	for _, v := range all {
+		if !slices.Contains(documents, v.Document) {
+			continue
+		}
+		if d := activeDraft(ctx, api, v.Name); d != nil && d.Follows(documents) {
+			followers = append(followers, d)
+		}
+	}
+
+	return func() (warnings []fleet.Warning) {
+		linter := NewLinter(ctx, api, definitions.Store(ctx, api))
+		for _, before := range followers {
+			after := linter.Add(before.name, before.a, definitions.File{})
+			warnings = append(warnings, after.leftoversOf(before)...)
+		}
+		return warnings
+	}
+}
+
+func (d *Draft) leftoversOf(active *Draft) (warnings []fleet.Warning) {
 	if active == nil || d.err != nil {
 		return nil
 	}

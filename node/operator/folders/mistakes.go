@@ -71,13 +71,22 @@ func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 
 // warnOfLeftovers names what hosts keep although the plan's associations stop managing it.
 func (p *Plan) warnOfLeftovers(ctx context.Context, api *client.Client, drafts map[string]*associations.Draft) {
+	updated := map[string]bool{}
+	var documents []string
 	for _, c := range p.Changes {
 		switch {
-		case c.Type != fleet.AssociationType:
-		case c.Change == Remove:
+		case c.Type == fleet.AssociationType && c.Change == Remove:
 			p.warnings = append(p.warnings, associations.RemovalLeftovers(ctx, api, c.Name)...)
-		case c.Change == Update && drafts[c.Name] != nil:
-			p.warnings = append(p.warnings, drafts[c.Name].Leftovers()...)
+		case c.Type == fleet.AssociationType && c.Change == Update:
+			updated[c.Name] = true
+		case c.Type == folder.Document && c.Change == Update:
+			documents = append(documents, c.Name)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(drafts)) {
+		if updated[name] || drafts[name].Follows(documents) {
+			p.warnings = append(p.warnings, drafts[name].Leftovers()...)
 		}
 	}
 }
