@@ -121,9 +121,12 @@ func hasSeveralCommands(task *fleet.WindowTask, step *fleet.ExecutionStep, first
 
 // taskCommandID returns the ID for the command of a task's step. It is deterministic, so that after a
 // restore hosts recognize the command and do not run it twice. laterRound is the number of a round
-// from the second on, or else 0. At most two steps come before those, and first tells them apart.
+// from the second on, or else 0. first tells the first two steps apart, and any others follow idle canaries.
 func (r *run) taskCommandID(task *fleet.WindowTask, first bool, laterRound int) fleet.CommandID {
 	position := fmt.Sprint(first)
+	if n := len(r.canarySteps(task.Name)); n > 1 {
+		position = fmt.Sprint("after canaries ", n)
+	}
 	if laterRound > 0 {
 		position = fmt.Sprint(laterRound)
 	}

@@ -37,12 +37,13 @@ func currentIDs(v state.View, ids []fleet.NodeID) map[fleet.NodeID]bool {
 func matcher(v state.View, t *fleet.WindowTarget) func(*fleet.Node) bool {
 	named := currentIDs(v, t.InstanceIds)
 	excluded := currentIDs(v, t.ExcludeIds)
+	namesakes := excludedNames(v, t)
 
 	return func(n *fleet.Node) bool {
 		if len(named) > 0 && !named[n.ID] {
 			return false
 		}
-		if excluded[n.ID] || !fleet.HasLabels(n.Labels, t.Labels) {
+		if excluded[n.ID] || namesakes[n.Name] || !fleet.HasLabels(n.Labels, t.Labels) {
 			return false
 		}
 		for _, unwanted := range t.Without {

@@ -4,6 +4,7 @@ package engine
 // failing. This file finds those hosts for shortfalls.go and for outlooks.
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
@@ -98,17 +99,23 @@ func (r *run) hostsLostBetweenTasks() (lost []fleet.NodeID) {
 func (r *run) hostsSent(task string) map[fleet.NodeID]bool {
 	sent := map[fleet.NodeID]bool{}
 	for i, step := range r.e.Steps {
-		if step.Task != task {
-			continue
+		if step.Task == task {
+			maps.Copy(sent, r.hostsOfStep(i))
 		}
-		if c := r.Command(step.Command); c != nil {
-			for _, id := range c.Targets {
-				sent[id] = true
-			}
+	}
+	return sent
+}
+
+// hostsOfStep is hostsSent for step i.
+func (r *run) hostsOfStep(i int) map[fleet.NodeID]bool {
+	sent := map[fleet.NodeID]bool{}
+	if c := r.Command(r.e.Steps[i].Command); c != nil {
+		for _, id := range c.Targets {
+			sent[id] = true
 		}
-		for child := range childrenOf(r.View, &r.e, i) {
-			sent[fleet.NodeID(child.Run.Target)] = true
-		}
+	}
+	for child := range childrenOf(r.View, &r.e, i) {
+		sent[fleet.NodeID(child.Run.Target)] = true
 	}
 	return sent
 }

@@ -37,6 +37,9 @@ type Part struct {
 	// Rejoined are the hosts that it no longer selects, because they have joined again under their names.
 	Rejoined []*fleet.Node
 
+	// Namesakes are the hosts that it excludes only because they have the names of removed hosts.
+	Namesakes []*fleet.Node
+
 	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older
 	// release would run for real.
 	UnsafeCheck bool
@@ -212,6 +215,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 	if task.Runbook == "" || task.TargetParameter != "" {
 		part.Reach = r.reach(o.of, window.TargetsOf(r.window, task), need)
 		part.Rejoined = rejoinedHosts(r.View, window.TargetsOf(r.window, task))
+		part.Namesakes = excludedNamesakes(r.View, window.TargetsOf(r.window, task))
 		o.parts = append(o.parts, part)
 	}
 }

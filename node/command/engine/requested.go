@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // startRequested starts or declines an execution that an operator asked for.
@@ -92,4 +93,24 @@ func (r *run) authorizeStart(req *entry.SignalV1) (by *fleet.Operator, err error
 		}
 	}
 	return by, raftfsm.MayStart(r.View, by, req)
+}
+
+// WithOwner returns an execution with the owner that it has or, if the voters have not started it
+// yet, would get now. It is for previews; prepare decides.
+func WithOwner(v state.View, e *fleet.Execution) *fleet.Execution {
+	if e.Status != fleet.ExecutionPending || e.Owner != "" {
+		return e
+	}
+
+	r := &run{View: v, e: *e}
+	r.e.Owner = e.StartedBy
+	version := v.Newest(e.Type, e.Name)
+	switch {
+	case e.Type == fleet.RunbookType && raftfsm.Delegates(v, e.Name, e.Version):
+		r.bindVersion(raftfsm.DefaultRunbook(v, e.Name))
+		r.e.Run = &fleet.Run{Delegated: true}
+	case e.Type != fleet.RunbookType && version != nil:
+		r.bindVersion(version)
+	}
+	return &r.e
 }

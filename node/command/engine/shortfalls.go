@@ -46,6 +46,8 @@ func (r *run) reportShortfalls(hosts outcomes) {
 	if r.e.Type == fleet.WindowType {
 		notes = append(notes, hosts.mark(r.hostsLostBetweenTasks(), notStarted, "%s left the targets between two tasks"))
 		notes = append(notes, hosts.mark(r.rejoinedHostsOfRun(), notStarted, "%s joined again after the window was stored"))
+	} else {
+		notes = append(notes, hosts.mark(r.hostsLostBetweenSteps(), notStarted, "%s left the targets between two steps"))
 	}
 
 	notes = slices.DeleteFunc(notes, func(note string) bool { return note == "" })

@@ -23,6 +23,9 @@ const (
 
 	toleratesOne = "{name: s, action: 'aws:runCommand', inputs: {" + shellTrue + ", MaxErrors: '1', " + onWebHosts + "}}"
 	continues    = "{name: s, action: 'aws:runCommand', onFailure: Continue, inputs: {" + shellTrue + ", " + onWebHosts + "}}"
+
+	firstOnWeb  = "{name: first, action: 'aws:runCommand', inputs: {" + shellTrue + ", " + onWebHosts + "}}"
+	secondOnWeb = "{name: second, action: 'aws:runCommand', inputs: {" + shellTrue + ", " + onWebHosts + "}}"
 )
 
 var roleWeb = targets{{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}}
@@ -236,7 +239,38 @@ func TestRunbookCountsHostsAndSteps(t *testing.T) {
 			w.succeedWith(skippedEveryStep, "a")
 		}, fleet.HostCounts{NotStarted: 1}, "every step was skipped on 1 host"},
 
+		"a host loses its label between steps": {func(w *world) {
+			w.runbook("ada", firstOnWeb, secondOnWeb)
+			w.host("a", "role", "db")
+			w.succeed()
+			w.succeed()
+		}, fleet.HostCounts{Succeeded: 1, Partial: 1}, "1 host left the targets between two steps"},
+
+		"a host leaves between steps": {func(w *world) {
+			w.runbook("ada", firstOnWeb, secondOnWeb)
+			w.report(fleet.Success, "a")
+			w.removeHost("a", "")
+			w.succeed()
+			w.succeed()
+		}, fleet.HostCounts{Succeeded: 1, Partial: 1}, "1 host left the targets between two steps"},
+
 		// Healthy fleets have the remaining cases.
+		"it relabels a host itself": {play: func(w *world) {
+			const retire = "{name: retire, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: RemoveTagsFromResource, " +
+				"ResourceType: ManagedInstance, ResourceId: a, TagKeys: [role]}}"
+			w.runbook("ada", firstOnWeb, retire, secondOnWeb)
+			w.succeed()
+			w.succeed()
+		}, hosts: fleet.HostCounts{Succeeded: 2}},
+
+		"its loop goes through labels": {play: func(w *world) {
+			const onEach = "Targets: [{Key: 'tag:role', Values: ['{{ each.CurrentIteratorValue }}']}]"
+			w.runbook("ada", "{name: each, action: 'aws:loop', inputs: {Iterators: [web, db], Steps: ["+
+				"{name: s, action: 'aws:runCommand', inputs: {"+shellTrue+", "+onEach+"}}]}}")
+			w.succeed()
+			w.succeed()
+		}, hosts: fleet.HostCounts{Succeeded: 3}},
+
 		"a second attempt succeeds": {play: func(w *world) {
 			w.runbook("ada", shell("s", "a", "true", "maxAttempts: 2"))
 			w.report(fleet.Failed, "a")

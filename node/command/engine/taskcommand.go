@@ -33,15 +33,13 @@ const (
 func (r *run) nextCommand(
 	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
 ) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
-	if first := r.lastStep(task.Name) == nil; first {
-		canaries, err := r.canaries(task, remaining, b.installs)
-		if err != nil {
-			return nil, nil, err
-		}
-		if canaries != nil {
-			command, err := r.canaryCommand(task, step, b, canaries, remaining)
-			return command, canaries, err
-		}
+	canaries, err := r.nextCanaries(task, remaining, b.installs)
+	if err != nil {
+		return nil, nil, err
+	}
+	if canaries != nil {
+		command, err = r.canaryCommand(task, step, b, canaries, remaining)
+		return command, canaries, err
 	}
 
 	const forCanaries = false

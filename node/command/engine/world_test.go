@@ -45,6 +45,8 @@ type world struct {
 	run      string // the ID of the newest execution
 	obstacle error  // why the rollout of association "s" does not start
 	reason   string // reason in the next results
+
+	platforms map[string]string // by host name
 }
 
 func newWorld(t *testing.T) *world {
@@ -59,7 +61,7 @@ func newWorld(t *testing.T) *world {
 // its snapshots pass verification.
 func newFleet(t *testing.T) *world {
 	root, stamp := key("root"), founded.UnixNano()
-	w := &world{t: t, fsm: raftfsm.New(fleet.IDOf(root.Public())), now: founded}
+	w := &world{t: t, fsm: raftfsm.New(fleet.IDOf(root.Public())), now: founded, platforms: map[string]string{"a": "Linux"}}
 	trust, err := identity.SignTrust(root, identity.Trust{
 		Fleet: fleet.IDOf(root.Public()), Version: 1, K: 1, FirstOperator: &identity.TrustOperator{Name: "ada", Key: key("ada").Public()},
 		Voters:  []identity.TrustVoter{{Node: nodeID("v"), Key: key("quorum").Public()}},
@@ -227,7 +229,7 @@ func (w *world) tick(d time.Duration) {
 // signedRecord returns the next entry without applying it, or nil.
 func (w *world) signedRecord(in Input) *entry.Derive {
 	w.t.Helper()
-	in.Platform = func(id fleet.NodeID) string { return map[fleet.NodeID]string{nodeID("a"): "Linux"}[id] }
+	in.Platform = func(id fleet.NodeID) string { return w.platforms[w.view().NodeName(id)] }
 	in.Time, in.Stamp, in.Index, in.Eligible = w.now.UnixNano(), w.stamp(), w.fsm.Applied(), w.eligible
 	in.Offline = func(id fleet.NodeID) bool {
 		return w.offline == "*" || strings.Contains(w.offline, w.view().NodeName(id))

@@ -50,6 +50,7 @@ type Work struct {
 
 	leftOut   map[engine.Standing][]*fleet.Node
 	rejoined  []*fleet.Node            // hosts that it named, and that have joined again with another ID
+	namesakes []*fleet.Node            // hosts that it excludes because of the name of a removed host
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	defaults  map[string]string        // by package, the default version that an association installs
 	patching  uint32                   // the newest version of an association, while it installs patches
@@ -193,12 +194,18 @@ func (s *Survey) recordLeftOutHosts(w *Work) {
 
 func (w *Work) recordRejoinedHosts() {
 	for _, p := range w.Parts {
-		for _, n := range p.Rejoined {
-			if !slices.Contains(w.rejoined, n) {
-				w.rejoined = append(w.rejoined, n)
-			}
+		w.rejoined = appendMissing(w.rejoined, p.Rejoined)
+		w.namesakes = appendMissing(w.namesakes, p.Namesakes)
+	}
+}
+
+func appendMissing(hosts, more []*fleet.Node) []*fleet.Node {
+	for _, n := range more {
+		if !slices.Contains(hosts, n) {
+			hosts = append(hosts, n)
 		}
 	}
+	return hosts
 }
 
 // warnOfUnmatchedParts adds a warning if the targets of some or all parts of w match no host.

@@ -58,6 +58,9 @@ func OutsideRoles(owner fleet.OperatorName) string {
 // rejoinedReason is why work that names a host no longer selects it.
 const rejoinedReason = "joined again as a new host"
 
+// namesakeReason is why work excludes a host that its author has not seen.
+const namesakeReason = "excluded as the namesake of a removed host"
+
 // outsideRolesReason is OutsideRoles, with a hint if all hosts are voters.
 func (s *Survey) outsideRolesReason(w *Work, hosts []*fleet.Node) string {
 	for _, n := range hosts {
@@ -84,6 +87,11 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 		dropped := warning.HostsDropped.With(w.Noun, w.Name, sees.describe(w.rejoined, maxNames), rejoinedReason)
 		dropped.Remedy = fmt.Sprintf("store %s %s again, so that it selects the new host", w.Noun, w.Name)
 		all = append(all, dropped)
+	}
+	if w.namesakes != nil {
+		excluded := warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(w.namesakes, maxNames), namesakeReason)
+		excluded.Remedy = fmt.Sprintf("store %s %s again, with or without that exclusion", w.Noun, w.Name)
+		all = append(all, excluded)
 	}
 	if hosts := w.leftOut[engine.LeftOut]; hosts != nil {
 		names := sees.describe(hosts, maxNames)
@@ -145,6 +153,8 @@ func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) str
 			reason = OutsideRoles(w.Owner) // includes hidden hosts, which describe only counts
 		case slices.Contains(w.rejoined, n):
 			reason = rejoinedReason
+		case slices.Contains(w.namesakes, n):
+			reason = namesakeReason
 		case standing == engine.Unmatched || !sees(n.ID):
 			continue
 		default:

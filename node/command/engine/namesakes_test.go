@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+)
+
+func newWorldAt(t *testing.T, level uint32) *world {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+	return w
+}
+
+// allExceptA selects all hosts but a, which its author wrote as text.
+func allExceptA(text string) targets {
+	return targets{{All: true, Exclude: []string{text}, ExcludeIds: []fleet.NodeID{nodeID("a")}}}
+}
+
+// A window excludes a host, which then leaves and joins again under its name.
+func TestWindowExcludesANamesake(t *testing.T) {
+	for name, c := range map[string]struct {
+		level         uint32
+		written, want string
+	}{
+		"excluded by name":        {entry.TrustLevel, "a", "Success: t1[bcv] Success"},
+		"excluded by ID":          {entry.TrustLevel, string(nodeID("a")), "Success: t1[abcv] Success"},
+		"beside a voter of 0.5.0": {entry.TrustLevel - 1, "a", "Success: t1[abcv] Success"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorldAt(t, c.level)
+			w.put("ada", task{Targets: allExceptA(c.written)})
+
+			w.rejoin("a")
+			w.tick(time.Hour)
+			w.succeed()
+
+			w.want(c.want)
+		})
+	}
+}
+
+// An association excludes host a, which joins again with the ID of d. It must not be assigned to it.
+func TestAssociationExcludesANamesake(t *testing.T) {
+	w := newWorldAt(t, entry.TrustLevel)
+	w.associate("ada", desired{Targets: allExceptA("a")})
+	w.pass()
+
+	w.rejoin("a")
+
+	w.wantKept("b1 c1 v1")
+}
