@@ -22,13 +22,19 @@ import (
 
 // send sends a command and follows it, unless --detach is given.
 func send(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
+	_, err := sendForAnswers(env, c, api, command)
+	return err
+}
+
+// sendForAnswers is like send, but also returns the results. They are nil unless it has followed the command.
+func sendForAnswers(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) (*Answers, error) {
 	sent, err := command.Send(c.Context, api)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	if Opt.Detach.Get(c) {
-		return env.Print(c, cmdenv.Result{
+		return nil, env.Print(c, cmdenv.Result{
 			Value: ssm.SendCommandResult{Command: sent},
 			Names: []string{sent.CommandId},
 			Table: func(w io.Writer) {
@@ -47,7 +53,7 @@ func send(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Comm
 	if a.Reboot == run.ManagedReboot && !cmdenv.Opt.Quiet.Get(c) {
 		env.Say("rebooting; if you lose this terminal: fleet command attach " + sent.CommandId)
 	}
-	return Follow(env, c, api, a)
+	return a, Follow(env, c, api, a)
 }
 
 // Attach follows a command that was sent earlier.

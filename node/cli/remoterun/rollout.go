@@ -83,7 +83,6 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 
 	// There is no second phase without --canary, or if all hosts are canaries.
 	twoPhases := len(plan.Phases) == 2
-	var others string
 	if twoPhases {
 		canaries, rest := plan.Phases[0].Hosts, plan.Phases[1].Hosts
 
@@ -92,8 +91,7 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 		if err := second.CheckSize(); err != nil {
 			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
 		}
-		others = fmt.Sprintf("the other %d", len(rest))
-		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(canaries)), others)
+		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(canaries)), othersText(rest))
 	}
 
 	if cmdenv.Opt.DryRun.Get(c) {
@@ -105,7 +103,7 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 	if !twoPhases {
 		return send(env, c, api, command)
 	}
-	return sendCanariesFirst(env, c, api, command, plan, others)
+	return sendCanariesFirst(env, c, api, command, plan)
 }
 
 // planCanaries divides a command's hosts into the canaries and the rest. Without --canary, the
@@ -125,41 +123,61 @@ func planCanaries(c *cli.Context, api *client.Client, command *run.Command) (rol
 	return rollout.New(c.Context, api, command.Nodes, options)
 }
 
-// sendCanariesFirst sends the command once for each of the plan's two phases. others describes
-// the hosts of the second phase in messages.
-func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client,
-	command *run.Command, plan rollout.Plan, others string) error {
-	// ExitPart means that the canaries succeeded, but some of their output is missing. That does
-	// not stop the rollout, so it is saved for the exit status.
-	var missingOutput error
-	sendToCanaries := func(part *run.Command) error {
-		err := send(env, c, api, part)
-		if errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) {
-			missingOutput = err
-			return nil
-		}
-		if err != nil {
-			fmt.Fprintf(env.Err, "not started on %s: %s\n", others, display.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
-		}
+// sendCanariesFirst sends the command to the plan's canaries, and then to its other hosts. Canaries
+// that skip every step have tested nothing, so a host with another operating system follows them.
+func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan) error {
+	canaries, rest := plan.Phases[0].Hosts, slices.Clone(plan.Phases[1].Hosts)
+	on := func(hosts []rollout.Host) *run.Command { return command.On(rollout.Nodes(hosts, command.Nodes)) }
+	stop := func(err error) error {
+		fmt.Fprintf(env.Err, "not started on %s: %s\n", othersText(rest), display.EscapeCell(FoldHosts(rest)))
 		return err
 	}
 
-	sendToOthers := func(part *run.Command) error {
-		if err := proceedAfterCanaries(env, c, others); err != nil {
-			return err
+	// ExitPart means that the canaries succeeded, but some of their output is missing. That does
+	// not stop the rollout, so it is saved for the exit status.
+	var missingOutput error
+	var idle []rollout.Host
+	for {
+		answers, err := sendForAnswers(env, c, api, on(canaries))
+		if errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) {
+			missingOutput = err
+		} else if err != nil {
+			return stop(err)
 		}
-		err := send(env, c, api, part)
-		return errors.Join(err, missingOutput)
+		if !answers.allSkipped() {
+			break
+		}
+
+		idle = append(idle, canaries...)
+		next, err := rollout.NextCanary(idle, rest)
+		if err != nil {
+			return stop(err)
+		}
+		if next == nil || len(rest) == 1 {
+			break
+		}
+		canaries = []rollout.Host{*next}
+		rest = slices.DeleteFunc(rest, func(h rollout.Host) bool { return h.ID == next.ID })
+		fmt.Fprintf(env.Err, "every step was skipped, so the next canary is %s\n", display.EscapeCell(next.Name))
 	}
 
-	// send returns an error if any host fails, which ends the plan, so failed hosts are not counted.
-	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (failedHosts int, _ error) {
-		part := command.On(rollout.Nodes(hosts, command.Nodes))
-		if phase.Name == rollout.Canaries {
-			return 0, sendToCanaries(part)
+	if err := proceedAfterCanaries(env, c, othersText(rest)); err != nil {
+		return err
+	}
+	return errors.Join(send(env, c, api, on(rest)), missingOutput)
+}
+
+// othersText describes the hosts that follow the canaries.
+func othersText(rest []rollout.Host) string { return fmt.Sprintf("the other %d", len(rest)) }
+
+// allSkipped reports whether no host that has finished ran a step.
+func (a *Answers) allSkipped() bool {
+	for _, result := range a.Final {
+		if !fleet.NoStepRan.In(result.Reason) {
+			return false
 		}
-		return 0, sendToOthers(part)
-	})
+	}
+	return true
 }
 
 // FoldHosts formats the names of hosts as a node set, such as web[01-20].
