@@ -13,6 +13,7 @@ import (
 	"maps"
 	"slices"
 
+	"fleet/node/command/engine"
 	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
@@ -30,7 +31,7 @@ type Visible struct {
 func OpenWorkConsequences(before, after state.View, now int64, sees Visible) (all []fleet.Consequence) {
 	change := accessChange{before: before, after: after, now: now}
 	for _, e := range before.OpenExecutions() {
-		if work := change.effectOnRun(&e.Execution); work != nil {
+		if work := change.effectOnRun(engine.WithOwner(before, &e.Execution)); work != nil {
 			all = append(all, work.describe(sees.Execution(&e.Execution)))
 		}
 	}
@@ -131,6 +132,8 @@ func (a accessChange) effectOnRun(e *fleet.Execution) *affectedWork {
 		work.Remedy = "to run them first: fleet runbook stop " + e.ID[:shortID]
 	case a.removesOwner(e):
 		work.details += ", because its owner is removed"
+	case e.Status == fleet.ExecutionPending: // the voters check the starter again before they begin
+		work.details += ", which has not started"
 	default:
 		work.Effect = fleet.EffectContinues
 		work.Remedy = "to stop it: fleet " + state.DefinitionNoun(e.Type) + " stop " + e.ID[:shortID]
