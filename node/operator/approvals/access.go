@@ -237,10 +237,13 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 
 // match reports whether a request has t's reason and duration. granted is its lease, or nil.
 func (t Terms) match(r *Request, granted *fleet.LeaseView) bool {
-	// Only a pending request shows the duration that was asked for. After approval, it has to be
-	// inferred from the lifetime of the lease.
-	var duration, shortfall time.Duration
-	if granted != nil {
+	// The lease can end early, with its requester's login, so compare the duration that was asked for.
+	duration := time.Duration(r.Execution.Seconds) * time.Second
+
+	// Voters before 0.5.0 show that only for a pending request. After approval, it has to be inferred
+	// from the lifetime of the lease.
+	var shortfall time.Duration
+	if duration == 0 && granted != nil {
 		// That lifetime can be a little shorter. The lease's end is a whole second, and is chosen up
 		// to entry.DerivedLife before the lease is committed. Tolerate at most 5% for that delay, so
 		// that short durations can still be told apart.

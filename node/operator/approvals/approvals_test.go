@@ -3,6 +3,7 @@ package approvals
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"fleet/node/fleet"
 )
@@ -53,5 +54,22 @@ func TestLeaseNameIsValid(t *testing.T) {
 	name := leaseName(fleet.OperatorName(strings.Repeat("a", 64)), strings.Repeat("r", 64), fleet.PublicKey{1})
 	if _, err := fleet.ParseOperatorName(string(name)); err != nil {
 		t.Error(err)
+	}
+}
+
+// Eight hours were approved, but the lease ends with the requester's login after one. Only the same
+// request may find that lease.
+func TestRepeatedRequestMatchesALeaseThatWasCutShort(t *testing.T) {
+	approved := &Request{Execution: fleet.ExecutionView{Seconds: 8 * 3600, Approval: &fleet.ApprovalView{Message: "restore"}}}
+	lease := &fleet.LeaseView{Created: 1000, Until: 1000 + 3600}
+
+	for terms, want := range map[Terms]bool{
+		{Reason: "restore", Duration: 8 * time.Hour}: true,
+		{Reason: "restore", Duration: time.Hour}:     false,
+		{Reason: "other", Duration: 8 * time.Hour}:   false,
+	} {
+		if got := terms.match(approved, lease); got != want {
+			t.Errorf("%+v matches: %t, want %t", terms, got, want)
+		}
 	}
 }
