@@ -146,6 +146,9 @@ type AssociationView struct {
 
 	Remedy string `json:"Remedy,omitempty"` // how to fix Problem, if the voters know a command for that
 
+	// Deferred says when Version will run, if ContinueFrom has made it active without a run.
+	Deferred string `json:"Deferred,omitempty"`
+
 	// These are the starts of the last rollouts, of any version, that had hosts to run on.
 	LastRollout           Instant `json:"LastRollout,omitzero"`
 	LastSuccessfulRollout Instant `json:"LastSuccessfulRollout,omitzero"`
@@ -160,6 +163,8 @@ type SyncCounts struct {
 	Unknown   int `json:"Unknown"`
 
 	RecurringDrift int `json:"RecurringDrift"` // these hosts are also counted above
+
+	Tolerated int `json:"Tolerated,omitempty"` // those of Failed that have AssociationHost.Tolerated
 }
 
 // Add counts a host.
@@ -178,6 +183,9 @@ func (c *SyncCounts) Add(h *AssociationHost) {
 	}
 	if h.RecurringDrift {
 		c.RecurringDrift++
+	}
+	if h.Tolerated {
+		c.Tolerated++
 	}
 }
 
@@ -204,6 +212,9 @@ type AssociationHost struct {
 
 	// Stranded is set if a failed change has left the host drained, and no run will return it to service.
 	Stranded bool `json:"Stranded,omitempty"`
+
+	// Tolerated is set if Status is SyncFailed because of an incomplete run that SSM calls a success.
+	Tolerated bool `json:"Tolerated,omitempty"`
 
 	// These are as the host last reported them, even if Status is SyncUnknown.
 	Reported       SyncStatus `json:"Reported,omitempty"`

@@ -91,6 +91,9 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.Mode = a.Mode
 		view.IsRunbook = a.Runbook != ""
 		view.RunByVoters = association.RunByVoters(a)
+		if !view.Pending && engine.IsDeferred(v, d.Name, a) {
+			view.Deferred = association.NextRunText(a, e.liveness.Now)
+		}
 	}
 
 	if rollout := rolloutToShow(v, d.Name); rollout != nil {

@@ -4,8 +4,8 @@ package associationapi
 // own offset from the times of a schedule, so a run is attributed to the time for which it was due.
 //
 // A host that should have taken part, but has no such run, counts as unknown. An execution therefore
-// never succeeds because a failing host is offline. Everything that a host reports is untrusted, and
-// decides only that host's result.
+// never succeeds because a failing host is offline, or is no longer a target. Everything that a host
+// reports is untrusted, and decides only that host's result.
 
 import (
 	"cmp"
@@ -40,6 +40,9 @@ type history struct {
 
 	hosts      []historyHost
 	executions map[executionKey]*execution
+
+	// failures is from the hosts' inventory, and so includes hosts that have forgotten their runs.
+	failures map[fleet.NodeID][]inventorydb.FailurePeriod
 }
 
 // versionContent is what the history needs to know about one version.
@@ -210,6 +213,7 @@ func (h *history) describe(e *execution) fleet.HostExecution {
 		LastStarted:  e.last,
 		Results:      slices.Concat(e.runs, h.absentHosts(e)),
 	}
+	view.Results = append(view.Results, h.forgottenFailures(e, view.Results)...)
 	for _, result := range view.Results {
 		view.Hosts.Add(&fleet.AssociationHost{Status: result.Status})
 	}
@@ -244,4 +248,34 @@ func (h *history) absentHosts(e *execution) (absent []fleet.HostExecutionResult)
 		absent = append(absent, fleet.HostExecutionResult{InstanceId: host.id, Status: fleet.SyncUnknown, Reason: reason})
 	}
 	return absent
+}
+
+// forgottenFailures returns a result for each host that has none in known, but may have failed in an execution.
+func (h *history) forgottenFailures(e *execution, known []fleet.HostExecutionResult) (forgotten []fleet.HostExecutionResult) {
+	if !e.scheduled() || len(h.failures) == 0 {
+		return nil
+	}
+	hasResult := make(map[fleet.NodeID]bool, len(known))
+	for _, result := range known {
+		hasResult[result.InstanceId] = true
+	}
+
+	timetable := h.versions[e.version].timetable
+	for host, periods := range h.failures {
+		if hasResult[host] {
+			continue
+		}
+
+		// A failure is reported after its run, at some time before the next one.
+		due := timetable.Next(host, h.name, time.Unix(0, e.at-1))
+		next := timetable.Next(host, h.name, due)
+		overlaps := func(p inventorydb.FailurePeriod) bool {
+			return !due.After(p.Until) && (next.IsZero() || next.After(p.From))
+		}
+		if slices.ContainsFunc(periods, overlaps) {
+			const reason = "the host reported a failure around this time, and its runs are no longer available"
+			forgotten = append(forgotten, fleet.HostExecutionResult{InstanceId: host, Status: fleet.SyncUnknown, Reason: reason})
+		}
+	}
+	return forgotten
 }

@@ -5,6 +5,7 @@ package associationapi
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/scope"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
@@ -40,6 +42,12 @@ func (h *Handlers) DescribeAssociationHistory(ctx context.Context, c *apicall.Ca
 	}
 
 	past := newHistory(store.Fleet().ID, d.Name, contentsByVersion(store.View, d), h.FleetTime())
+	past.failures, err = h.Facts.AssociationFailures(ctx, d.Name)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(past.failures, func(id fleet.NodeID, _ []inventorydb.FailurePeriod) bool { return !c.Scope.Sees(id) })
+
 	h.askHosts(ctx, e, d, past)
 	if err := ctx.Err(); err != nil {
 		return nil, err

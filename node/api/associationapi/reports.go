@@ -35,8 +35,13 @@ func (e *evidence) reports(ctx context.Context, name string) (map[fleet.NodeID]i
 			Since:    fleet.InstantOf(run.Ended),
 			Captured: fleet.InstantOf(run.Ended),
 		}
-		if !run.Passed() {
-			// The run's own reason can quote values that the caller may not read.
+
+		// The run's own reason can quote values that the caller may not read.
+		switch {
+		case run.Tolerated:
+			report.Status, report.Tolerated = fleet.SyncFailed, true
+			report.Reason = fmt.Sprintf("run %.8s of the runbook is incomplete", run.ID)
+		case !run.Passed():
 			report.Status = fleet.SyncFailed
 			report.Reason = fmt.Sprintf("run %.8s of the runbook did not succeed", run.ID)
 		}

@@ -132,6 +132,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 			row.Reason = "the host has not reported it yet"
 		default:
 			row.Status, row.Reason = statusFromReport(report, want.active, cmp.Or(staleInputs, staleReads(report.Parameters)))
+			row.Tolerated = report.Tolerated && row.Status == fleet.SyncFailed
 		}
 		each(&row)
 	}

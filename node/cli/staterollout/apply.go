@@ -100,6 +100,10 @@ func (a *Applied) awaitRollout(name string) error {
 	}
 
 	// Storing the association started no rollout, so its earlier state decides.
+	if v.Deferred != "" {
+		a.Env.Notes([]string{name + ": " + associations.DeferredText(v)})
+		return nil
+	}
 	if associations.Passed(v) {
 		a.notRun = append(a.notRun, name)
 		return nil

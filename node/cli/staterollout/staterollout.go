@@ -204,6 +204,9 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 	switch {
 	case !rollout.Activated:
 		lines = append(lines, effectiveVersionText(r.AssociationView)+fallbackText(c, api, r.AssociationView))
+	case r.Deferred != "" && rollout.Status == fleet.ExecutionSuccess:
+		env.Notes([]string{associations.DeferredText(r.AssociationView)})
+		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
 	case len(rollout.Steps) == 0: // the rollout had nothing to run
 		if rollout.Status == fleet.ExecutionSkipped && !r.IsRunbook {
 			env.Notes([]string{"no patches were installed: " + rollout.Reason})

@@ -52,6 +52,15 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.Error(t, put(item, hooked, func(txn *state.Txn) { txn.SetFeatures(entry.DrainLevel-1, 1) }), fleet.Conflict, "feature level 7")
 	testcheck.NoError(t, put(item, hooked, func(txn *state.Txn) { txn.SetFeatures(entry.DrainLevel, 1) }))
 
+	// Voters of release 0.5.0 reject these fields.
+	for _, add := range []func(*fleet.Association){
+		func(a *fleet.Association) { a.SkipDuringFreeze = true },
+		func(a *fleet.Association) { a.Mode, a.ContinueFrom = fleet.ModeSSM, "2026-01-01T00:00:00Z" },
+	} {
+		testcheck.Error(t, put(item, add, func(txn *state.Txn) { txn.SetFeatures(entry.TrustLevel-1, 1) }), fleet.Conflict, "feature level 8")
+		testcheck.NoError(t, put(item, add, func(txn *state.Txn) { txn.SetFeatures(entry.TrustLevel, 1) }))
+	}
+
 	full := func(txn *state.Txn) {
 		for i := range association.Max {
 			putDefinition(txn, fleet.AssociationType, fmt.Sprint("web-", i), []byte("{}"))

@@ -29,6 +29,8 @@ type AssociationReport struct {
 	Corrections          int
 	Parameters           string        // for verdict.ParseReads
 	Captured             fleet.Instant // when the host signed its last inventory report
+
+	Tolerated bool // see fleet.AssociationHost; hosts never report it
 }
 
 // AssociationGaps returns an entry for each host that has reported its associations. The value

@@ -99,12 +99,19 @@ func (in intake) reopenLink(t *table, link rowRef) error {
 	return in.db.run(sql, nil, in.hostID, link.row, link.since)
 }
 
-// endLink records that the host no longer has a row. One that was added today leaves no history.
+// endLink records that the host no longer has a row. One that was added today leaves no history,
+// unless AssociationFailures needs it. Its link then ends on its first day, so no query of a day sees it.
 func (in intake) endLink(t *table, link rowRef, today day) error {
 	if link.since == today {
 		sql := fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
-		return in.db.run(sql, nil, in.hostID, link.row, link.since)
+		if t.Table == AssociationTable {
+			sql += ` AND (SELECT Status FROM row_association WHERE "row id" = ?2) IS NOT 'Failed'`
+		}
+		if err := in.db.run(sql, nil, in.hostID, link.row, link.since); err != nil {
+			return err
+		}
 	}
+
 	sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
 	return in.db.run(sql, nil, in.hostID, link.row, link.since, today)
 }

@@ -2,6 +2,7 @@ package ssmassociations
 
 import (
 	"testing"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/ssm"
@@ -26,5 +27,19 @@ func TestUnverifiedResultsAreNotSuccess(t *testing.T) {
 		if got.Status != c.want {
 			t.Errorf("%+v: got %s", c, got.Status)
 		}
+	}
+}
+
+// A runbook has tolerated a failure on the only host. fleet shows that as failed, and SSM as a success.
+func TestToleratedFailureIsASuccess(t *testing.T) {
+	host := &fleet.AssociationHost{Status: fleet.SyncFailed, Tolerated: true}
+	rollout := &fleet.ExecutionView{Version: 1, Status: fleet.ExecutionSuccess, Activated: true, Steps: []fleet.StepView{{}}}
+	v := &fleet.AssociationView{Version: 1, ActiveVersion: 1, IsRunbook: true, Mode: fleet.ModeSSM, Rollout: rollout}
+	v.Hosts.Add(host)
+
+	overview := associationOverview(v, time.Now())
+
+	if got := CurrentStatus(host); got != Success || overview.Status != Success {
+		t.Errorf("got %s for the host and %+v overall, want Success", got, overview)
 	}
 }

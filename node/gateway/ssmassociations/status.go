@@ -51,6 +51,15 @@ func HostStatus(s fleet.SyncStatus) string {
 	return Pending
 }
 
+// CurrentStatus is HostStatus for a host's current state, which SSM calls a success if its runbook
+// has tolerated what went wrong.
+func CurrentStatus(h *fleet.AssociationHost) string {
+	if h.Tolerated {
+		return Success
+	}
+	return HostStatus(h.Status)
+}
+
 func statusCounts(succeeded, failed, pending int) map[string]int {
 	counts := map[string]int{Success: succeeded, Failed: failed, Pending: pending}
 	maps.DeleteFunc(counts, func(_ string, n int) bool { return n == 0 })
@@ -87,6 +96,8 @@ func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now t
 // version is active, the counts in v.Hosts refer to an earlier one.
 func associationOverview(v *fleet.AssociationView, now time.Time) *model.AssociationOverview {
 	hosts := v.Hosts
+	hosts.Failed -= hosts.Tolerated // as in CurrentStatus
+	hosts.InSync += hosts.Tolerated
 	rollout := v.Rollout // the current or latest one; may be nil
 	succeeded := succeededHosts(hosts)
 
@@ -210,7 +221,7 @@ func describeInstanceAssociations(
 			DocumentVersion:    d.DocumentVersion,
 			InstanceId:         req.InstanceId,
 			ExecutionDate:      shapes.TimeOf(h.Since),
-			Status:             HostStatus(h.Status),
+			Status:             CurrentStatus(&h),
 			DetailedStatus:     string(h.Status),
 			ExecutionSummary:   associations.HostDetails(&h),
 		}

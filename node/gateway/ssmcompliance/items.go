@@ -80,6 +80,9 @@ func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts
 			item.Details = map[string]string{"DocumentName": s.Document}
 		}
 		for _, v := range s.Hosts {
+			if v.Tolerated { // SSM calls that run a success
+				v.Status = patching.Compliant
+			}
 			if hosts.Hosts[v.ID] != nil {
 				all.add(item, v)
 			}

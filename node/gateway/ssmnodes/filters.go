@@ -157,7 +157,7 @@ func worstAssociationStatusByID(ctx context.Context, c *call.Call) (map[string]s
 	bestToWorst := nodeFilterValues["AssociationStatus"]
 	byID := map[string]string{}
 	for _, h := range hosts {
-		status := ssmassociations.HostStatus(h.Status)
+		status := ssmassociations.CurrentStatus(&h)
 		id := string(h.InstanceId)
 		if slices.Index(bestToWorst, status) > slices.Index(bestToWorst, byID[id]) {
 			byID[id] = status

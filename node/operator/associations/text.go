@@ -66,11 +66,18 @@ func Notes(v *fleet.AssociationView, unapplied []string) string {
 		note = fmt.Sprintf("rollout of %s %s; hosts keep the previous values", usesText(unapplied), RolloutEnding(v.Rollout))
 	case LastRolloutFailed(v):
 		note = fmt.Sprintf("rollout of version %d %s", v.Version, RolloutEnding(v.Rollout))
+	case v.Deferred != "":
+		note = DeferredText(v)
 	}
 	if n := v.Hosts.RecurringDrift; n > 0 {
 		drift = "recurring drift on " + operator.Count(n, "host")
 	}
 	return join(note, drift)
+}
+
+// DeferredText describes an association whose Deferred is set.
+func DeferredText(v *fleet.AssociationView) string {
+	return fmt.Sprintf("version %d has not run; %s", v.Version, v.Deferred)
 }
 
 // RolloutEnding describes how a rollout that did not pass has ended.

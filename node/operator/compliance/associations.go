@@ -134,12 +134,14 @@ func obstacles(v *fleet.AssociationView) []string {
 		return []string{"the association is paused"}
 	case associations.LastRolloutFailed(v) && !v.Pending:
 		return []string{"the last rollout did not pass; see: fleet state history " + v.Name}
+	case v.Deferred != "" && v.Version > 1: // the other system has run the first version
+		return []string{associations.DeferredText(v)}
 	}
 	return nil
 }
 
 func associationVerdict(h *fleet.AssociationHost) Verdict {
-	v := Verdict{ID: h.InstanceId, Name: h.Host, Status: patching.Unknown, Sync: h.Status}
+	v := Verdict{ID: h.InstanceId, Name: h.Host, Status: patching.Unknown, Sync: h.Status, Tolerated: h.Tolerated}
 	if h.Captured != 0 {
 		v.Captured = time.Unix(0, h.Captured.Nanos())
 	}

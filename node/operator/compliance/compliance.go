@@ -37,6 +37,8 @@ type Verdict struct {
 
 	Sync fleet.SyncStatus          `json:"-"` // set for an association
 	Scan *findingspec.PatchSummary `json:"-"` // set for the patch rule, if the host was scanned
+
+	Tolerated bool `json:"-"` // see fleet.AssociationHost
 }
 
 // Standing is the result of one rule for the fleet.

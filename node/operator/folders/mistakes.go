@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -51,6 +52,7 @@ func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	for _, item := range converted[fleet.AssociationType] {
 		if a, err := association.Parse(item.Content); err == nil {
 			drafts[item.Name] = linter.Add(item.Name, a, files[item.Key()])
+			p.warnOfDeferredEdit(item.Name, a)
 		}
 	}
 	p.warnOfLeftovers(ctx, api, drafts)
@@ -89,6 +91,18 @@ func (p *Plan) warnOfLeftovers(ctx context.Context, api *client.Client, drafts m
 			p.warnings = append(p.warnings, drafts[name].Leftovers()...)
 		}
 	}
+}
+
+// warnOfDeferredEdit says when an edit takes effect, if ContinueFrom keeps it from running at once.
+func (p *Plan) warnOfDeferredEdit(name string, a *fleet.Association) {
+	isEdit := func(c Change) bool { return c.Type == fleet.AssociationType && c.Name == name && c.Change == Update }
+	if !association.Continues(a) || !slices.ContainsFunc(p.Changes, isEdit) {
+		return
+	}
+	p.warnings = append(p.warnings, fleet.Warning{
+		Message: fmt.Sprintf("association %s: it has ContinueFrom, so this change does not run now; %s", name, association.NextRunText(a, time.Now())),
+		Remedy:  "to run it at once, remove that key, or afterward use: fleet state run " + name,
+	})
 }
 
 func (p *Plan) addAssociationMistakes(drafts map[string]*associations.Draft) {

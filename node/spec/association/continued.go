@@ -47,3 +47,17 @@ func IntervalStart(a *fleet.Association, due time.Time) time.Time {
 	}
 	return due.Add(-elapsed)
 }
+
+// NextRunText says when a valid association with ContinueFrom runs next, if it is stored at now.
+func NextRunText(a *fleet.Association, now time.Time) string {
+	if a.Schedule == fleet.ScheduleOnce && a.Runbook == "" && !Installs(a) {
+		return "only hosts that join later apply it"
+	}
+
+	from := IntervalStart(a, now)
+	timetable, err := TimetableOf(ScheduleOf(a), from)
+	if err != nil || timetable == nil || timetable.Due(from).IsZero() {
+		return "it has no scheduled run"
+	}
+	return "its next run is at " + timetable.Due(from).UTC().Format("2006-01-02 15:04 UTC")
+}
