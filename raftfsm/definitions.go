@@ -137,7 +137,8 @@ func (s *step) buildDefinitionRow(typ string, item *entry.DefineItemV1, op fleet
 
 	// Stored rows must not change, so copy the slices that are modified in place below.
 	if !gone {
-		d.Versions, d.Labels, d.Annotations, d.Unpinned = slices.Clone(old.Versions), slices.Clone(old.Labels), old.Annotations, old.Unpinned
+		d.Versions, d.Labels = slices.Clone(old.Versions), slices.Clone(old.Labels)
+		d.Annotations, d.Unpinned, d.Resumed = old.Annotations, old.Unpinned, old.Resumed
 	}
 	var err error
 	d.Annotations, err = annotate(d.Annotations, item, s.index)
@@ -184,6 +185,11 @@ func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error 
 		unpins := move.Label == fleet.DefaultLabel && move.From != noVersion && move.From != d.Newest().N
 		if unpins && s.Features() >= entry.GuardLevel {
 			d.Unpinned = s.index
+		}
+
+		resumes := d.Type == fleet.AssociationType && move.Label == fleet.PausedLabel && move.From != noVersion
+		if resumes && s.Features() >= entry.TrustLevel {
+			d.Resumed = s.stamp
 		}
 	}
 

@@ -111,10 +111,13 @@ func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
 		return s.singleRequest(request), nil
 	}
 
-	// Older releases reject the field Unpinned. Omitting the whole row would orphan its requests.
-	if d, ok := row.(*fleet.Definition); ok && level < entry.GuardLevel {
+	// Older releases reject these fields. Omitting the whole row would orphan its requests.
+	if d, ok := row.(*fleet.Definition); ok && level < entry.TrustLevel {
 		legacy := *d
-		legacy.Unpinned = 0
+		legacy.Resumed = 0
+		if level < entry.GuardLevel {
+			legacy.Unpinned = 0
+		}
 		return &legacy, nil
 	}
 	return row, nil

@@ -19,6 +19,10 @@ type Definition struct {
 	// Unpinned is the index of the last log entry that changed the default version by removing
 	// DefaultLabel. It is set from feature level 6.
 	Unpinned uint64 `msgpack:"u,omitempty"`
+
+	// Resumed is the stamp at which PausedLabel was last removed from an association. It is set from
+	// feature level 8.
+	Resumed int64 `msgpack:"rs,omitempty"`
 }
 
 // DefinitionAnnotation is a value that belongs to a definition as a whole, such as an SSM

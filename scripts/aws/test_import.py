@@ -122,6 +122,7 @@ def test_import_from_moto(moto, tmp_path):
     # The script must not report success when requests fail.
     with pytest.raises(AssertionError, match="(?s)export is incomplete.*aws ssm get-patch-baseline"):
         export(aws)
+    (aws.dir / "ssm/incomplete.json").unlink()
 
     with empty_fleet(tmp_path / "to") as (admin, gateway):
         printed = import_export(aws, admin)

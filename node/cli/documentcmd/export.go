@@ -78,6 +78,9 @@ func writeFolder(env *cmdenv.Env, x *folders.Edit) error {
 		for _, file := range w.Removed {
 			fmt.Fprintf(env.Err, "removed %s\n", display.EscapeCell(f.Path(file)))
 		}
+		for _, file := range w.LostComments {
+			env.WarningLines([]fleet.Warning{{Message: f.Path(file) + " has lost its comments", Remedy: "restore them from version control"}})
+		}
 		for _, file := range w.Hidden {
 			env.WarningLines([]fleet.Warning{{
 				Message: f.Path(file) + " is a hidden file: apply ignores it, and apply --prune deletes its definition",

@@ -3,6 +3,8 @@ package documentcmd
 import (
 	"fmt"
 	"io"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -82,6 +84,9 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	x, err := folders.PlanImport(im, opt.To.Get(c))
+	if err != nil && isAccountExport(c.Args().Slice()) {
+		return fleet.Errorf(fleet.Invalid, "%w", err).WithHint("to import the export of an account, add --account")
+	}
 	if err != nil {
 		return err
 	}
@@ -108,7 +113,26 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 		return nil
 	}
 	env.WarningLines(x.Warnings)
+	if err := warnOfOverwrittenEdits(env, x); err != nil {
+		return err
+	}
 	return writeFolder(env, x)
+}
+
+func warnOfOverwrittenEdits(env *cmdenv.Env, x *folders.Edit) error {
+	edited, err := ssmimport.OverwrittenEdits(x.Folder, x.Items)
+	if len(edited) > 0 {
+		env.WarningLines([]fleet.Warning{{
+			Message: "this import replaces your edits of " + folder.Sample(edited),
+			Remedy:  "to keep them, restore the files from version control, and import with --account",
+		}})
+	}
+	return err
+}
+
+// isAccountExport reports whether files include a listing that the export script always writes.
+func isAccountExport(files []string) bool {
+	return slices.ContainsFunc(files, func(file string) bool { return filepath.Base(file) == "list-associations.json" })
 }
 
 func readImportFiles(env *cmdenv.Env, c *cli.Context, im *folder.Import) error {

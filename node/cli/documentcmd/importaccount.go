@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -122,7 +121,7 @@ func printSection(w io.Writer, heading string, notes []folder.Note) {
 		subjects[shared] = append(subjects[shared], n.About)
 	}
 	for i, n := range distinct {
-		distinct[i].Text = display.JoinNonEmpty(": ", strings.Join(subjects[n], ", "), n.Text)
+		distinct[i].Text = display.JoinNonEmpty(": ", display.JoinNonEmpty(", ", subjects[n]...), n.Text)
 	}
 
 	// A next step seems to apply to all notes above it, so those without one come last.

@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
 )
 
 func statePause(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -66,6 +67,11 @@ func noteResumed(env *cmdenv.Env, c *cli.Context, api *client.Client, name strin
 	v, err := associations.State(c.Context, api, name)
 	if err != nil {
 		return // the association is resumed, and the note is only advice
+	}
+
+	if newest, err := associations.Newest(c.Context, api, v); err == nil && association.Continues(newest) {
+		env.Notes([]string{fmt.Sprintf("version %d does not run now; %s", v.Version, association.NextRunText(newest, env.Now()))})
+		return
 	}
 
 	if associations.Busy(v) || associations.Passed(v) {

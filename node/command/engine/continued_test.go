@@ -49,19 +49,22 @@ func TestContinuedRateKeepsItsTime(t *testing.T) {
 	w.wantRunning("a day later", true)
 }
 
-// An association is paused over its scheduled time, and resumed half a day later.
+// An association is paused over its scheduled time, at which the other system may have run it. It is
+// resumed a minute or half a day after that time.
 func TestResumingAContinuedAssociationRunsNothing(t *testing.T) {
-	w, daily := continuing(t, "rate(1 day)", 20*time.Hour)
-	w.associate("ada", daily)
-	w.pause()
+	for _, late := range []time.Duration{time.Minute, 12 * time.Hour} {
+		w, daily := continuing(t, "rate(1 day)", 20*time.Hour)
+		w.associate("ada", daily)
+		w.pause()
+		w.wait(4*time.Hour + late)
 
-	w.wait(16 * time.Hour)
-	w.resume()
+		w.resume()
 
-	w.wantRunning("when it is resumed", false)
-	w.wantKept("aw bw cw vw")
-	w.tick(12 * time.Hour)
-	w.wantRunning("at the next scheduled time", true)
+		w.wantRunning("when it is resumed", false)
+		w.wantKept("aw bw cw vw")
+		w.tick(24*time.Hour - late)
+		w.wantRunning("at the next scheduled time", true)
+	}
 }
 
 // A bootstrap has already run on the fleet's hosts, and must still run on new ones.

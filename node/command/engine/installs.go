@@ -40,7 +40,11 @@ func NextRollout(v state.View, name string, now time.Time) time.Time {
 		return time.Time{}
 	}
 
-	from := association.IntervalStart(a, time.Unix(0, rollouts.Last.Due))
+	since := rollouts.Last.Due
+	if association.Continues(a) { // during a pause, the other system may have run it
+		since = max(since, v.Definition(fleet.AssociationType, name).Resumed)
+	}
+	from := association.IntervalStart(a, time.Unix(0, since))
 	timetable, err := association.TimetableOf(association.ScheduleOf(a), from)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur
 		return time.Time{}

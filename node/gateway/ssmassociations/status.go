@@ -131,6 +131,8 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 	case v.IsRunbook && rollout != nil && len(rollout.Steps) > 0:
 		// The runbook succeeded, perhaps without any host.
 		status, detail = Success, Success
+	case succeeded == 0 && v.Deferred != "":
+		detail = associations.DeferredText(v)
 	case succeeded == 0:
 		detail = "no hosts match"
 	case associations.ReportsMayLag(v, now):

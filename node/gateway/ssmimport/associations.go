@@ -10,7 +10,9 @@ import (
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/shapes"
 	"fleet/node/gateway/ssmassociations"
+	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
+	"fleet/node/spec/window"
 )
 
 // Without one of these fields, an association would run at other times or on other hosts.
@@ -86,4 +88,34 @@ func (a *Account) convertAssociation(exported *exportedAssociation) (*ssmassocia
 		return nil, err
 	}
 	return converted, a.adoptTask(&converted.Association.Document, &converted.Association.Runbook)
+}
+
+// withStableStart returns an imported association with the ContinueFrom of the folder's, if that gives
+// the same times. Otherwise each run in SSM would make a new version, which has no results yet. It
+// returns any other item unchanged. inFolder may be nil.
+func withStableStart(imported, inFolder *folder.Item) *folder.Item {
+	if imported.Type != fleet.AssociationType || inFolder == nil {
+		return imported
+	}
+	theirs, theirsErr := folder.ParseAssociationFile(imported.Content)
+	ours, oursErr := folder.ParseAssociationFile(inFolder.Content)
+	if theirsErr != nil || oursErr != nil || !association.Continues(&ours.Association) {
+		return imported
+	}
+	lastRun, err := window.ParseTime(theirs.Association.ContinueFrom)
+	if err != nil { // it is not set
+		return imported
+	}
+
+	// SSM starts a rate(...) only roughly on time. For other schedules, the drift is 0.
+	const tolerance = 2 * time.Minute
+	theirs.Association.ContinueFrom = ours.Association.ContinueFrom
+	latest := lastRun.Add(tolerance)
+	if drift := latest.Sub(association.IntervalStart(&theirs.Association, latest)); drift > 2*tolerance {
+		return imported
+	}
+
+	stable := *imported
+	stable.Content = theirs.Format()
+	return &stable
 }

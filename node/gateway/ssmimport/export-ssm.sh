@@ -19,6 +19,10 @@ elif [ -n "$(ls -A -- "$dir" 2>/dev/null)" ]; then
 	exit 1
 fi
 mkdir -p -- "$dir" && true >"$marker" || exit 1
+
+# "fleet import" rejects this file, so that what an interrupted export lacks does not look deleted.
+incomplete=$dir/incomplete.json
+echo '{"IncompleteFleetExport": true}' >"$incomplete" || exit 1
 set -f
 
 # save NAME ARGUMENT... writes a response to NAME.json.
@@ -92,3 +96,4 @@ if [ -s "$marker" ]; then
 	cat "$marker" >&2
 	exit 1
 fi
+rm -f -- "$incomplete"

@@ -19,6 +19,8 @@ type export struct {
 	windows      map[string]*exportedWindow
 	associations map[string]*exportedAssociation
 
+	parametersModified map[string]timestamp // by name; package folder imports their values
+
 	defaultsKnown bool // a file states which baselines are defaults
 }
 
@@ -28,6 +30,8 @@ func newExport() export {
 		baselines:    map[string]*exportedBaseline{},
 		windows:      map[string]*exportedWindow{},
 		associations: map[string]*exportedAssociation{},
+
+		parametersModified: map[string]timestamp{},
 	}
 }
 
@@ -100,6 +104,7 @@ func (a *Account) read(source string, text []byte) (claimed bool, _ error) {
 	if err != nil {
 		return false, err
 	}
+	a.readParameterDates(text)
 
 	switch {
 	case out.DocumentType != "" && out.Name != "":
@@ -134,6 +139,22 @@ func (a *Account) read(source string, text []byte) (claimed bool, _ error) {
 		return claimed, nil
 	}
 	return true, nil
+}
+
+// readParameterDates ignores a file in which Parameters is not a listing of parameters.
+func (e *export) readParameterDates(text []byte) {
+	var listing struct {
+		Parameters []struct {
+			Name             string
+			LastModifiedDate timestamp
+		}
+	}
+	if json.Unmarshal(text, &listing) != nil {
+		return
+	}
+	for _, p := range listing.Parameters {
+		e.parametersModified[p.Name] = max(e.parametersModified[p.Name], p.LastModifiedDate)
+	}
 }
 
 // readListing indexes a listing, which may be empty, and reports whether out is one.

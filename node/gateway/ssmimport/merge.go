@@ -67,6 +67,7 @@ func (a *Account) Merge(x *folders.Edit) {
 func (a *Account) candidateOf(imported *folder.Item, before map[string]*folder.Item) *candidate {
 	key := imported.Key()
 	recorded, hasRecord := a.record.Definitions[key]
+	imported = withStableStart(imported, before[key])
 	c := &candidate{imported: imported, inFolder: before[key]}
 
 	switch {
@@ -151,13 +152,27 @@ func (a *Account) noteLeftovers(imported map[string]bool, before map[string]*fol
 			recorded := a.record.Definitions[key]
 			a.record.Definitions[key] = recordedItem{Draft: recorded.Draft} // Save deletes it with its draft
 		default:
-			text := "the export no longer has it"
-			if a.into.Names(key) || a.documents[item.Name] != nil || slices.Contains(a.names[item.Type], item.Name) {
-				text = "it was left out this time"
-			}
-			next := `delete it from the folder, and run "fleet apply --prune"`
-			a.gone = append(a.gone, folder.Note{About: title(item.Type, item.Name), Text: text + ", but it is still in " + item.File, Next: next})
+			a.noteLeftover(item)
 		}
+	}
+}
+
+func (a *Account) noteLeftover(item *folder.Item) {
+	const nextDelete = `delete it from the folder, and run "fleet apply --prune"`
+	note := func(why, next string) {
+		a.gone = append(a.gone, folder.Note{About: title(item.Type, item.Name), Text: why + ", but it is still in " + item.File, Next: next})
+	}
+
+	switch {
+	case a.into.Names(item.Key()) || a.documents[item.Name] != nil || slices.Contains(a.names[item.Type], item.Name):
+		note("it was left out this time", `keep it, and see why under "Left out"`)
+	case a.isCopyOfVersion(item) && a.record.isEdited(item):
+		a.noteEdit(item, "repeat the edit in the document that they use, and delete "+item.File,
+			"your edit no longer applies to the imported jobs, which now use another document")
+	case a.isCopyOfVersion(item):
+		note("no imported job uses this copy any more", nextDelete)
+	default:
+		note("the export no longer has it", nextDelete)
 	}
 }
 

@@ -172,6 +172,57 @@ func TestReplacedDefaultBaselineWaitsForTheOldOne(t *testing.T) {
 	wantIn(t, "leftovers", summary.Gone, "baseline ours")
 }
 
+// The user edits the copy of version 3, and SSM then makes that version the default. The job stops
+// using the copy, and with it the edit.
+func TestEditOfAnUnusedCopyIsReported(t *testing.T) {
+	files := withJob(associationOutput(`"Name": "Job", "DocumentVersion": "3"`))
+	dir := t.TempDir()
+	importInto(t, dir, files...)
+	edit(t, dir, "documents/Job-v3.json", "echo 3", "echo mine")
+	files[1] = strings.Replace(files[1], `"DefaultVersion": "2"`, `"DefaultVersion": "3"`, 1)
+
+	summary := importInto(t, dir, files...)
+
+	wantIn(t, "edits", summary.Edits, "document Job-v3", "your edit no longer applies", "now use another")
+	if len(summary.Gone) > 0 {
+		t.Errorf("got the leftovers %v, want no advice to delete the edit", summary.Gone)
+	}
+}
+
+// An export lists an association, but lacks its details. The job is still wanted.
+func TestLeftOutJobIsNotToBeDeleted(t *testing.T) {
+	dir := t.TempDir()
+	importInto(t, dir, dailyAt("rate(1 day)"))
+
+	summary := importInto(t, dir, baseline, `{"Associations": [{"AssociationId": "1", "AssociationName": "daily"}]}`)
+
+	if len(summary.Gone) != 1 || strings.Contains(summary.Gone[0].Next, "delete") {
+		t.Errorf("got the leftovers %v, want the association without advice to delete it", summary.Gone)
+	}
+}
+
+// SSM keeps running an association between two imports. A new version would hide the fleet's own
+// results, so ContinueFrom changes only if the times of the runs do.
+func TestLaterRunInSSMIsNoChange(t *testing.T) {
+	lastRunAt := func(schedule, when string) string {
+		return associationOutput(`"Name": "AWS-Noop", "ScheduleExpression": "` + schedule + `", "LastExecutionDate": "` + when + `"`)
+	}
+	const first = "2029-12-01T01:30:00Z"
+	for _, c := range []struct{ schedule, second, want string }{
+		{"cron(30 1 * * ? *)", "2029-12-03T09:00:00Z", first},
+		{"rate(1 day)", "2029-12-03T01:30:40Z", first},
+		{"rate(1 day)", "2029-12-03T01:29:20Z", first},
+		{"rate(1 day)", "2029-12-03T09:00:00Z", "2029-12-03T09:00:00Z"},
+	} {
+		dir := t.TempDir()
+		importInto(t, dir, lastRunAt(c.schedule, first))
+
+		importInto(t, dir, lastRunAt(c.schedule, c.second))
+
+		wantIn(t, c.schedule+" after a run at "+c.second, fileText(t, dir, dailyFile), c.want)
+	}
+}
+
 // A folder from 0.5.0 has no record. The import corrects its version, reports that, and keeps what was added.
 func TestFolderWithoutARecord(t *testing.T) {
 	files := withJob(associationOutput(`"Name": "Job", "DocumentVersion": "1"`))

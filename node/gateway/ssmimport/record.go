@@ -111,3 +111,28 @@ func (r *record) setName(typ, id, name string) {
 	maps.DeleteFunc(r.Names, func(key, other string) bool { return other == name && strings.HasPrefix(key, keyOf(typ, "")) })
 	r.Names[keyOf(typ, id)] = name
 }
+
+// isEdited reports whether a folder's item differs from what an import has written.
+func (r *record) isEdited(item *folder.Item) bool {
+	recorded := r.Definitions[item.Key()]
+	return recorded.InFolder && !maps.Equal(recorded.Parts, digestsOf(item))
+}
+
+// OverwrittenEdits names the edits since an account's import that a write of items to a folder would replace.
+func OverwrittenEdits(f *folder.Folder, items []*folder.Item) (titles []string, _ error) {
+	r, err := readRecord(f.Dir)
+	if err != nil {
+		return nil, err
+	}
+
+	incoming := map[string]*folder.Item{}
+	for _, item := range items {
+		incoming[item.Key()] = item
+	}
+	for _, old := range f.Items {
+		if item := incoming[old.Key()]; item != nil && r.isEdited(old) && !maps.Equal(digestsOf(item), digestsOf(old)) {
+			titles = append(titles, title(old.Type, old.Name))
+		}
+	}
+	return titles, nil
+}

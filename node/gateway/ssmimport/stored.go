@@ -1,7 +1,8 @@
 package ssmimport
 
 // Secrets and Session documents go straight into the fleet. The record has the version that the last import
-// stored, so a newer one is an edit, such as a rotated password.
+// stored, so a newer one is an edit, such as a rotated password. Without a record, as after an import
+// into the wrong directory, a secret is an edit if it is newer than SSM's.
 
 import (
 	"context"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
@@ -24,7 +26,13 @@ func (a *Account) Store(
 	ctx context.Context, api *client.Client, items []*folder.Item, put func([]*folder.Item) ([]definitions.PutResult, error),
 ) error {
 	typ := items[0].Type
-	unedited, err := a.withoutEdited(ctx, api, items)
+	const withContents = false
+	names := operator.Map(items, func(item *folder.Item) string { return item.Name })
+	newest, err := definitions.Newest(ctx, api, typ, withContents, names...)
+	if err != nil {
+		return err
+	}
+	unedited, err := a.withoutEdited(ctx, api, items, newest)
 	if err != nil || len(unedited) == 0 {
 		return err
 	}
@@ -38,6 +46,13 @@ func (a *Account) Store(
 		label = "secrets"
 	}
 	for _, d := range done {
+		before := newest[d.Name]
+		hasRecord := a.record.Stored[keyOf(typ, d.Name)].Versions[api.Fleet()] != 0
+		if existed := before.Version != 0 && !before.Removed; existed && !hasRecord && !d.Unchanged {
+			a.noteEdit(&folder.Item{Type: typ, Name: d.Name}, "if that was your edit, store it again",
+				fmt.Sprintf("replaced version %d, which no import into this folder has stored", before.Version))
+		}
+
 		versions := map[fleet.ID]uint32{}
 		maps.Copy(versions, a.record.Stored[keyOf(typ, d.Name)].Versions)
 		versions[api.Fleet()] = d.Version
@@ -54,24 +69,47 @@ func (a *Account) Store(
 	return onDisk.write(a.dir)
 }
 
-func (a *Account) withoutEdited(ctx context.Context, api *client.Client, items []*folder.Item) (unedited []*folder.Item, _ error) {
-	const withContents = false
-	names := operator.Map(items, func(item *folder.Item) string { return item.Name })
-	newest, err := definitions.Newest(ctx, api, items[0].Type, withContents, names...)
-	if err != nil {
-		return nil, err
-	}
-
+func (a *Account) withoutEdited(
+	ctx context.Context, api *client.Client, items []*folder.Item, newest map[string]fleet.DefinitionView,
+) (unedited []*folder.Item, _ error) {
 	for _, item := range items {
-		imported := a.record.Stored[item.Key()].Versions[api.Fleet()]
-		if current := newest[item.Name]; imported != 0 && current.Version > imported && !current.Removed {
-			next := fmt.Sprintf(`to use the one from SSM, remove it with "%s rm", and import again`, definitions.Command(item.Type))
-			a.noteEdit(item, next, fmt.Sprintf("kept version %d, which was stored in the fleet after the last import", current.Version))
+		current := newest[item.Name]
+		reason, err := a.whyEdited(ctx, api, item, &current)
+		if err != nil {
+			return nil, err
+		}
+		if reason == "" {
+			unedited = append(unedited, item)
 			continue
 		}
-		unedited = append(unedited, item)
+
+		next := fmt.Sprintf(`to use the one from SSM, remove it with "%s rm", and import again`, definitions.Command(item.Type))
+		a.noteEdit(item, next, fmt.Sprintf("kept version %d, which %s", current.Version, reason))
 	}
 	return unedited, nil
+}
+
+// whyEdited says why the current version in the fleet counts as an edit of an imported item, or returns "".
+func (a *Account) whyEdited(ctx context.Context, api *client.Client, item *folder.Item, current *fleet.DefinitionView) (string, error) {
+	imported := a.record.Stored[item.Key()].Versions[api.Fleet()]
+	switch {
+	case current.Removed || current.Version <= imported:
+		return "", nil
+	case imported != 0:
+		return "was stored in the fleet after the last import", nil
+	}
+
+	inSSM := a.parametersModified[item.Name]
+	isNewer := inSSM != 0 && current.Modified.Nanos() > inSSM.Time().UnixNano()
+	if item.Type != folder.Parameter || !definitions.IsSecret(current.Attributes) || !isNewer {
+		return "", nil
+	}
+
+	same, err := params.HasValue(ctx, api, current, item.Content)
+	if same || (err != nil && fleet.KindOf(err) != fleet.Denied) { // without the permission, it may differ
+		return "", err
+	}
+	return "is newer than the one in SSM", nil
 }
 
 // noteStoredLeftovers reports what earlier imports stored in the fleet, and the export no longer has.

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/ssmdocuments"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -124,6 +125,15 @@ func (a *Account) importVersion(name, version string) adoption {
 	}
 	a.into.AddConverted(typ, result.name, content)
 	return result
+}
+
+var copyName = lazyregexp.New(`^(.+)-v\d+`)
+
+// isCopyOfVersion reports whether an item has a name that importVersion gives to a version of an exported document.
+func (a *Account) isCopyOfVersion(item *folder.Item) bool {
+	match := copyName.FindStringSubmatch(item.Name)
+	isDocument := item.Type == folder.Document || item.Type == fleet.RunbookType
+	return isDocument && match != nil && a.documents[match[1]] != nil
 }
 
 // hintOr returns the hint of an error, or else next.

@@ -114,6 +114,11 @@ func Active(ctx context.Context, api *client.Client, v *fleet.AssociationView) (
 	return contentOf(ctx, api, v.Name, fmt.Sprint(v.ActiveVersion))
 }
 
+// Newest returns the latest version of an association, which may not be active yet.
+func Newest(ctx context.Context, api *client.Client, v *fleet.AssociationView) (*fleet.Association, error) {
+	return contentOf(ctx, api, v.Name, fmt.Sprint(v.Version))
+}
+
 func contentOf(ctx context.Context, api *client.Client, name, selector string) (*fleet.Association, error) {
 	v, err := definitions.Find(ctx, api, fleet.AssociationType, name+":"+selector)
 	if err != nil {

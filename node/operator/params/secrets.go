@@ -47,7 +47,7 @@ func encryptIfSecret(ctx context.Context, api *client.Client, change *client.Cha
 	change.Attributes[definition.ParameterKey] = stored.Attributes[definition.ParameterKey]
 
 	// If the comparison fails, the value counts as changed, and the error is examined below.
-	same, compareErr := hasValue(ctx, api, &stored, change.Content)
+	same, compareErr := HasValue(ctx, api, &stored, change.Content)
 	if same {
 		keep, err := keepsCiphertext(ctx, api, &stored, change.Attributes)
 		if err != nil {
@@ -91,8 +91,8 @@ func keyNumber(secret *fleet.DefinitionView) int {
 	return n
 }
 
-// hasValue asks a voter whether a version of a secret has a value.
-func hasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, value []byte) (bool, error) {
+// HasValue asks a voter whether a version of a secret has a value.
+func HasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, value []byte) (bool, error) {
 	var result fleet.CompareSecretResult
 	req := fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, SHA256: fleet.Sum(value).String()}
 	err := ops.CompareSecret.Call(ctx, api, req, &result)

@@ -119,6 +119,9 @@ func (im *Import) importListFile(source string, tree *value, kind string, read f
 // importTree imports JSON or YAML. tree is the parsed form of text, and its keys determine what
 // the file defines.
 func (im *Import) importTree(source string, text []byte, tree *value) error {
+	if get(tree, "IncompleteFleetExport") != nil {
+		return errors.New("the export is incomplete: run its script again, or delete this file to import only what it has")
+	}
 	if im.Claim != nil && tree.Kind == datafile.Map {
 		claimed, err := im.Claim(source, tree.JSON())
 		if err != nil {

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/private"
 	"fleet/node/spec/definition"
 )
@@ -55,6 +57,8 @@ type Written struct {
 	Files   []string // created or changed
 	Removed []string
 	Hidden  []string // written, but ignored by Read because the name starts with a dot
+
+	LostComments []string // lists of parameters or grants, which are written anew
 }
 
 // Write adds or updates items and deletes those in remove; everything else is
@@ -81,8 +85,13 @@ func (f *Folder) Write(items, remove []*Item) (*Written, error) {
 		if same(before[file], after[file]) {
 			continue
 		}
+		isList := after[file][0].Type == Parameter || after[file][0].Type == fleet.GrantType
+		comments := commentsIn(f.Path(file))
 		if err := writeFile(f.Path(file), after[file]); err != nil {
 			return w, err
+		}
+		if isList && losesAny(comments, commentsIn(f.Path(file))) {
+			w.LostComments = append(w.LostComments, file)
 		}
 		w.Files = append(w.Files, file)
 		if strings.Contains(file, "/.") {
@@ -99,6 +108,23 @@ func (f *Folder) Write(items, remove []*Item) (*Written, error) {
 		}
 	}
 	return w, nil
+}
+
+var comment = lazyregexp.New(`(?m)(?:^|[ \t])#.*\w`)
+
+// commentsIn returns what looks like the comments of a YAML file. That includes parts of some values.
+func commentsIn(path string) map[string]bool {
+	text, _ := bounded.ReadFile(path, MaxFile) // a new file has none
+	found := map[string]bool{}
+	for _, match := range comment.FindAllString(string(text), -1) {
+		found[strings.TrimSpace(match)] = true
+	}
+	return found
+}
+
+func losesAny(before, after map[string]bool) bool {
+	maps.DeleteFunc(before, func(text string, _ bool) bool { return after[text] })
+	return len(before) > 0
 }
 
 // arrange returns the items of each file after a write.
