@@ -102,6 +102,12 @@ func (l *accountsLab) checkSudoEndsOnTime() {
 		l.Wait("the job under sudo", time.Minute, func() bool { return h.Sh("pgrep -U root -fx 'sleep 902'").Code == 0 })
 		l.as("alice", "fleet exec "+h.Name()+" -- tmux new-session -d sleep 903").OK()
 	}
+
+	// "set -m" gives the job a process group, as a shell on a terminal does. The daemon must survive.
+	for _, h := range l.web {
+		h.WriteFile("/srv/root.sh", "set -m; nohup sleep 905 & set +m; setsid sleep 906 &")
+		l.as("alice", "fleet exec --credential short "+h.Name()+" -- sh -c 'sudo -n bash /srv/root.sh >/dev/null 2>&1 </dev/null'").OK()
+	}
 	l.web[1].Sh("systemctl stop fleet").OK()
 	terminal := l.ctl.Terminal()
 	defer terminal.Close()
@@ -109,7 +115,8 @@ func (l *accountsLab) checkSudoEndsOnTime() {
 	terminal.Wait(`alice@web1`, time.Minute)
 
 	for _, h := range l.web {
-		l.Wait("sudo to end on "+h.Name(), time.Minute, func() bool { return h.Sh("id -Gn alice; pgrep -fx 'sleep 902'").Stdout == "alice\n" })
+		l.Wait("sudo to end on "+h.Name(), time.Minute, func() bool { return h.Sh("id -Gn alice; pgrep -fx 'sleep 90[25]'").Stdout == "alice\n" })
+		h.Sh("pkill -U root -fx 'sleep 906'").OK()
 		h.Sh("pgrep -U alice -fx 'sleep 903' && pkill -U alice -fx 'sleep 903'").OK()
 	}
 	terminal.Type("echo still-$((1+1))")

@@ -93,7 +93,7 @@ func (p *Part) warningLocked(h *hold, within string) string {
 	case h.Login:
 		return effect + ", because your login expires. To keep them, log in again"
 	}
-	return effect + ", because your access expires"
+	return effect + ", because your access expires. To keep them, get access for longer, and open a session here with it"
 }
 
 // announceKillLocked tells the owner of an ended hold which processes are being killed.

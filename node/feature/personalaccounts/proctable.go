@@ -45,6 +45,10 @@ type procStatus struct {
 	name        string
 	uid         string   // the real one; a file server of root takes the others while it acts for a user
 	groupIDs    []string // with the primary group
+
+	// shellJob is set if its process group is not that of its session's leader. A shell does that for
+	// its jobs, and sudo for its command. A daemon starts a new session instead.
+	shellJob bool
 }
 
 // parseStatus returns false if the process has exited.
@@ -68,6 +72,7 @@ func parseStatus(pid int, status string) (_ procStatus, alive bool) {
 		name:     strings.Join(fields["Name"], " "),
 		uid:      fields["Uid"][0],
 		groupIDs: slices.Concat(fields["Gid"], fields["Groups"]),
+		shellJob: !slices.Equal(fields["NSpgid"], fields["NSsid"]),
 	}, true
 }
 
@@ -128,6 +133,11 @@ func (t processTable) find(uid string, groupIDs []string, withSudo bool) (found 
 		// has started is not its child, and is left alone.
 		if withSudo && isSudo(t.byPID[p.parent]) && t.sudoUID(pid) == uid {
 			roots[p.parent] = true
+		}
+
+		// After "sudo -i" and "nohup JOB &", sudo ends with the shell, and only the job remains.
+		if withSudo && p.parent == 1 && p.shellJob && t.sudoUID(pid) == uid {
+			roots[pid] = true
 		}
 	}
 

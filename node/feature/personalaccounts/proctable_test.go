@@ -19,6 +19,15 @@ func TestParseStatus(t *testing.T) {
 	}
 }
 
+// A daemon leads its session's process group, or has forked from the leader. A shell gives each job its own.
+func TestParseShellJob(t *testing.T) {
+	for ids, want := range map[string]bool{"NSpgid:\t5\nNSsid:\t5": false, "NSpgid:\t9\nNSsid:\t5": true, "": false} {
+		if got, _ := parseStatus(9, "Uid:\t0 0 0 0\n"+ids); got.shellJob != want {
+			t.Errorf("%q: a shell's job: %t, want %t", ids, got.shellJob, want)
+		}
+	}
+}
+
 // busyHost has the processes of the user 7, whose group 27 allows sudo, beside those of others.
 func busyHost() processTable {
 	table := processTable{byPID: map[int]procStatus{}}
@@ -33,14 +42,17 @@ func busyHost() processTable {
 		{pid: 40, parent: 1, name: "sudo", uid: "0"}, // its shell has exited
 		{pid: 41, parent: 40, name: "dpkg", uid: "0"},
 		{pid: 50, parent: 1, name: "nginx", uid: "0"}, // a daemon that sudo has started
-		{pid: 60, parent: 1, name: "sudo", uid: "0"},  // someone else's
+		{pid: 51, parent: 50, name: "worker", uid: "0", shellJob: true},
+		{pid: 55, parent: 1, name: "rsync", uid: "0", shellJob: true}, // from "nohup rsync &" after "sudo -i"
+		{pid: 56, parent: 1, name: "rsync", uid: "0", shellJob: true}, // someone else's
+		{pid: 60, parent: 1, name: "sudo", uid: "0"},                  // someone else's
 		{pid: 61, parent: 60, name: "vim", uid: "0"},
 		{pid: 70, parent: 71, name: "cycle", uid: "8"},
 		{pid: 71, parent: 70, name: "cycle", uid: "8"},
 	} {
 		table.byPID[p.pid] = p
 	}
-	table.sudoUID = func(pid int) string { return map[int]string{41: "7", 50: "7", 61: "8"}[pid] }
+	table.sudoUID = func(pid int) string { return map[int]string{41: "7", 50: "7", 51: "7", 55: "7", 56: "8", 61: "8"}[pid] }
 	return table
 }
 
@@ -61,8 +73,8 @@ func TestFindProcesses(t *testing.T) {
 		withSudo bool
 		want     []int
 	}{
-		{name: "all", withSudo: true, want: []int{10, 11, 20, 21, 30, 31, 40, 41}},
-		{name: "a group that may give sudo", groupIDs: []string{"27"}, withSudo: true, want: []int{30, 31, 40, 41}},
+		{name: "all", withSudo: true, want: []int{10, 11, 20, 21, 30, 31, 40, 41, 55}},
+		{name: "a group that may give sudo", groupIDs: []string{"27"}, withSudo: true, want: []int{30, 31, 40, 41, 55}},
 		{name: "another group", groupIDs: []string{"27"}, want: []int{30, 31}},
 	} {
 		found := busyHost().find("7", c.groupIDs, c.withSudo)
@@ -78,7 +90,7 @@ func TestBackgroundJobs(t *testing.T) {
 
 	got := pidsOf(found, func(p userProcess) bool { return hasJobs([]userProcess{p}) })
 
-	if want := []int{30, 31, 40, 41}; !slices.Equal(got, want) {
+	if want := []int{30, 31, 40, 41, 55}; !slices.Equal(got, want) {
 		t.Errorf("the jobs are %v, want %v", got, want)
 	}
 }

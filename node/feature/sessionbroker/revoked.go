@@ -100,8 +100,11 @@ func expiryWarning(terms *rpc.RecordResponse) string {
 		within = "a minute"
 	}
 	effect := "this session is then hung up; tmux and nohup jobs keep running"
-	if terms.Kill || terms.Personal != nil { // a personal account's processes end with its access
+	switch {
+	case terms.Kill:
 		effect = "this session is then killed, with everything that it started"
+	case terms.Personal != nil: // a personal account's processes end with its access
+		effect = "this session is then killed, with its tmux and nohup jobs"
 	}
 	remedy := ""
 	if terms.Login {
