@@ -56,7 +56,7 @@ func TestApproversAreNotified(t *testing.T) {
 	w.succeeds(t, "notify", "put", "leads", "--on", "approval", "--webhook", server.URL)
 
 	id := start("access", "request", "secrets", "--until", "1h", "--reason", "restore", "--new", key("lease"), "--credential", key("ann"))
-	summary := `Approval needed: ann requests a lease with role secrets: "restore"; 1 of role:lead must approve; see: fleet approve ` + id
+	summary := `Approval needed: ann requests a lease with role secrets, for 1h: "restore"; 1 of role:lead must approve; see: fleet approve ` + id
 	e := expect(events.TypeApproval, summary)
 	if got := fmt.Sprintln(e.Detail["requester"], e.Detail["message"], e.Detail["approvers"], e.Detail["command"]); got != "ann restore [role:lead] fleet approve "+id+"\n" {
 		t.Errorf("the event has %s", got)

@@ -167,6 +167,7 @@ func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 			what = "the roles of %s replace: %s\n"
 		}
 		fmt.Fprintf(env.Err, what, display.EscapeCell(string(name)), display.EscapeCell(accessterms.GrantText(revoked)))
+		env.WarningLines(access.SurvivingTokens(c.Context, api, name, revoked))
 	}
 
 	const noCredentialFile = ""

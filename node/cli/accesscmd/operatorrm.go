@@ -124,6 +124,9 @@ func otherEffects(env *cmdenv.Env, c *cli.Context, api *client.Client, names []f
 func printDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	all := []access.Dependent{}
 	for _, name := range names {
+		if err := access.CheckNotALease(c.Context, api, name); err != nil {
+			env.WarningLines([]fleet.Warning{{Message: err.Error(), Remedy: fleet.HintOf(err)}})
+		}
 		found, err := access.Dependents(c.Context, api, name)
 		if err != nil {
 			return err

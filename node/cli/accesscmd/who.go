@@ -39,9 +39,9 @@ Examples:
   fleet access who --all -o csv > review.csv` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			opt.Account.Define("only access as the account `USER`"),
-			cmdenv.Opt.At.Define("review a past day or `TIME`, such as 2027-01-02 or \"monday 9:30\""),
-			opt.Since.Define("review the period from `TIME` on, such as 7d or 2027-01-01"),
-			cmdenv.Opt.Until.Define("end that period at `TIME` (default now)"),
+			cmdenv.Opt.At.Define("review a past day or `WHEN`, such as 2027-01-02 or \"monday 9:30\""),
+			opt.Since.Define("review the period from `WHEN` on, such as 7d or 2027-01-01"),
+			cmdenv.Opt.Until.Define("end that period at `WHEN` (default now)"),
 			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
 		}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.AnyArgs, accessWho)

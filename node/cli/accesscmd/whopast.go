@@ -59,7 +59,7 @@ func reviewPeriod(env *cmdenv.Env, c *cli.Context) (fleet.AuditPeriod, error) {
 	case at.IsSet(c):
 		return access.ParseAt(at.Get(c), env.Now())
 	case opt.Since.Get(c) == "":
-		return fleet.AuditPeriod{}, cmdenv.Usagef("the period has no start").WithHint("use --since TIME, or --at DATE for one day")
+		return fleet.AuditPeriod{}, cmdenv.Usagef("the period has no start").WithHint("use --since WHEN, or --at DATE for one day")
 	}
 	return audit.ParsePeriod(opt.Since.Get(c), until.Get(c), env.Now())
 }

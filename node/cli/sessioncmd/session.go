@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/audit"
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
 	"fleet/node/protocol/sessioncast"
@@ -179,15 +180,28 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 		)
 	}
 	t.DropEmpty(2) // PERSON and CLIENT
-	if filter.User == "root" {
-		noteRootBySudo(env, c, api)
-	}
+	noteOmissions(env, c, api, q, len(all))
 
 	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
 	result := struct {
 		Sessions []sessions.View `json:"Sessions"`
 	}{all}
 	return env.Print(c, cmdenv.Result{Value: result, Names: names, Table: t.Write})
+}
+
+// noteOmissions keeps a list from being taken for complete if its filter is misleading or mistyped.
+func noteOmissions(env *cmdenv.Env, c *cli.Context, api *client.Client, q fleet.ListSessionSummariesRequest, listed int) {
+	if q.User == "root" {
+		noteRootBySudo(env, c, api)
+	}
+	if q.Until != 0 && q.Until < q.Since {
+		env.Say("--until is before --since")
+	}
+	if listed == 0 && q.OrPerson {
+		for _, note := range audit.PersonNotes(c.Context, api, []string{q.Operator}) {
+			env.Say(note)
+		}
+	}
 }
 
 // noteRootBySudo keeps a list of root's sessions from being taken for everyone who was root, in a fleet

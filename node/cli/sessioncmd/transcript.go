@@ -106,7 +106,7 @@ func sessionSearch(env *cmdenv.Env, c *cli.Context, q fleet.ListSessionSummaries
 		warn(voters)
 	}
 
-	all, err := reader.List(c.Context, q, filters, maxSearchedSessions+1)
+	all, err := reader.ListOpenSince(c.Context, q, filters, maxSearchedSessions+1)
 	if err != nil {
 		return err
 	}
@@ -115,6 +115,8 @@ func sessionSearch(env *cmdenv.Env, c *cli.Context, q fleet.ListSessionSummaries
 		listIsComplete = false
 		env.Say(fmt.Sprintf("warning: only the newest %d sessions are searched; use --until for older ones", len(all)))
 	}
+
+	noteOmissions(env, c, api, q, len(all))
 
 	finished := env.WhileWaiting("searching " + display.Count(len(all), "session"))
 	found, err := sessions.Search(c.Context, api, all, keys, opt.Search.Get(c), opt.Limit.Get(c))

@@ -70,7 +70,7 @@ func groupUseActivity(v state.View, host fleet.NodeID, use *rpc.GroupUse, now ti
 	if use.Jobs {
 		a.Detail[fleet.DetailJobs] = "true"
 	}
-	if use.Ago > time.Minute {
+	if use.Ago > 5*time.Second {
 		a.Detail["Happened"] = now.Add(-use.Ago).UTC().Format(fleet.AuditTimeLayout)
 	}
 

@@ -200,6 +200,11 @@ func (h *History) Review(ctx context.Context, search *fleet.ListAuditResult, acc
 		return nil, err
 	}
 
+	filter := newAccountFilter(account)
+	for _, t := range tenures {
+		filter.addOwners(h.store.View, t.ways)
+	}
+
 	result := new(fleet.ListPastAccessResult)
 	var unsureLabels []string
 	for _, n := range h.hosts {
@@ -215,7 +220,7 @@ func (h *History) Review(ctx context.Context, search *fleet.ListAuditResult, acc
 		if !sure {
 			unsureLabels = append(unsureLabels, n.Name)
 		}
-		for _, row := range h.rowsOf(states, tenures, account) {
+		for _, row := range h.rowsOf(states, tenures, filter) {
 			if err := each(&row); err != nil {
 				return nil, err
 			}
@@ -267,7 +272,7 @@ func (h *History) checkTrail(search *fleet.ListAuditResult) error {
 }
 
 // rowsOf returns the rows of one host, by name and time. Access that continued without a break has one row.
-func (h *History) rowsOf(states []hostState, tenures []tenure, account string) (rows []fleet.HostAccess) {
+func (h *History) rowsOf(states []hostState, tenures []tenure, account accountFilter) (rows []fleet.HostAccess) {
 	type span struct {
 		period
 		way *way

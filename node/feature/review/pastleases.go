@@ -77,7 +77,7 @@ func (h *History) addLogin(r *fleet.AuditRecord, at int64) error {
 		Created: at,
 		Until:   until.UnixNano(),
 		Parent:  r.Parent,
-		Login:   &fleet.Login{Provider: r.Detail["Provider"], Issuer: r.Detail["Issuer"], User: r.Detail["User"]},
+		Login:   &fleet.Login{Provider: r.Detail["Provider"], Issuer: r.Detail["Issuer"], Subject: r.Detail["Subject"], User: r.Detail["User"]},
 	}
 	if strings.HasPrefix(string(r.Parent), fleet.ProviderPrefix) {
 		l.Attestation = new(entry.Attestation)

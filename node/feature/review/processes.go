@@ -121,6 +121,7 @@ func (act activity) describe(who fleet.OperatorName, hosts string) fleet.Consequ
 	switch act.kind {
 	case inPersonalAccount:
 		message = fmt.Sprintf("this change kills any processes of the personal account %s on %s, such as tmux", act.account, hosts)
+		message += "; where the agent is stopped or cut off, that takes up to 15 minutes"
 		return fleet.Consequence{Type: "host", Name: hosts, Effect: fleet.EffectEnds, Message: message}
 	case withGroups:
 		message = fmt.Sprintf("%s had the group %s on %s; what they started outside their account, such as a service, can keep running",

@@ -28,6 +28,8 @@ type Access struct {
 	in   engine.Input
 	at   int64 // the time of the roles' approvers, or state.Present
 	ways []way
+
+	lastFilter accountFilter // a review asks about the same account for each host
 }
 
 // host is a host with what roles need to know about it.
@@ -81,17 +83,17 @@ func rootKeyWay() way {
 // To lists who can reach a host as an account, or as any account if that is empty.
 func (a *Access) To(n *fleet.Node, account string) []fleet.HostAccess {
 	target := host{Node: n, voter: a.view.Trust().HasVoter(n.ID), eligible: slices.Contains(a.in.Eligible, n.ID)}
-	return rowsForHost(n, waysTo(a.ways, target, account))
+	return rowsForHost(n, waysTo(a.ways, target, a.filterFor(account)))
 }
 
 // waysTo selects the ways that reach a host as an account. If someone can already run anything there
 // without an approval, their indirect ways add nothing and are left out.
-func waysTo(ways []way, target host, account string) []*way {
+func waysTo(ways []way, target host, account accountFilter) []*way {
 	var found []*way
 	unlimited := map[*holder]bool{}
 	for i := range ways {
 		w := &ways[i]
-		if !w.allowsAccount(account) || !w.reaches(target) {
+		if !account.matches(w) || !w.reaches(target) {
 			continue
 		}
 		found = append(found, w)
@@ -102,13 +104,6 @@ func waysTo(ways []way, target host, account string) []*way {
 
 	redundant := func(w *way) bool { return w.indirect && unlimited[w.holder] }
 	return slices.DeleteFunc(found, redundant)
-}
-
-// allowsAccount reports whether the way can run something as an account, or as any if that is empty.
-func (w *way) allowsAccount(account string) bool {
-	anyAccount := account == "" || len(w.row.Accounts) == 0
-	mayBecomeRoot := account == "root" && len(w.row.Groups) > 0 // any Unix group could grant sudo
-	return anyAccount || mayBecomeRoot || slices.Contains(w.row.Accounts, account)
 }
 
 // isUnlimited reports whether the way can run anything, with no preparation or approval.

@@ -11,6 +11,7 @@ import (
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/accountname"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
@@ -227,6 +228,33 @@ func TestPersonalAccountWithSudoCountsAsRoot(t *testing.T) {
 	const want = "(root-key) ada kim lee"
 	if namesIn(present) != want || namesIn(past) != want {
 		t.Errorf("%q can be root, and %q could be; want %q", namesIn(present), namesIn(past), want)
+	}
+}
+
+// Kim and Lee have personal accounts through their logins. A review of the account kim lists only
+// her, also after her login has been deleted.
+func TestReviewOfAPersonalAccount(t *testing.T) {
+	w := newTeamWorld(t)
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
+	w.putRole("web-shell", fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}})
+	w.login("kim", "team", 600)
+	w.login("lee", "team", 600)
+	kim, err := w.view().Principal("kim@corp", key("kim@corp").Public().ID())
+	testcheck.NoError(t, err)
+	txn := w.fsm.Store().Write()
+	txn.PutPersonalAccount(&fleet.PersonalAccount{Owner: accountname.OwnerOf(kim), Name: "kim", UID: 1})
+	txn.Commit()
+	moment := w.wait(time.Minute)
+
+	present := NewAccess(w.view(), engine.Input{Stamp: w.stamp()}).To(w.view().Node(nodeID("web")), "kim")
+	w.wait(48 * time.Hour)
+	w.addOperator("later", "viewer") // any entry prunes leases
+	past, _, err := w.reviewPast(pastQuery{since: moment, until: moment.Add(time.Second), hosts: []string{"web"}, account: "kim"})
+
+	testcheck.NoError(t, err)
+	const want = "(root-key) ada kim@corp"
+	if namesIn(present) != want || namesIn(past) != want {
+		t.Errorf("%q can be kim, and %q could be; want %q", namesIn(present), namesIn(past), want)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/protocol/sessionwire"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
@@ -25,8 +26,39 @@ func explainLease(ctx context.Context, api *client.Client, name fleet.OperatorNa
 	if _, findErr := FindLease(ctx, api, string(name)); findErr != nil {
 		return err
 	}
+	return errNotAnOperator(name)
+}
+
+// CheckNotALease returns the error with which Remove would reject the name of a lease or person, or nil.
+func CheckNotALease(ctx context.Context, api *client.Client, name fleet.OperatorName) error {
+	if lease, err := FindLease(ctx, api, string(name)); err != nil || !inUse(*lease) {
+		return nil //nolint:nilerr // most names are not those of leases
+	}
+	return errNotAnOperator(name)
+}
+
+func errNotAnOperator(name fleet.OperatorName) error {
 	return fleet.Errorf(fleet.NotFound, "%s is a lease or a person who logs in, not an operator", name).
 		WithHint("use: fleet revoke %s", name)
+}
+
+// SurvivingTokens warns about an operator's join tokens that still work, although the operator has
+// lost the permission for new ones. lost is from Update. The result is advice, so it ignores errors.
+func SurvivingTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, lost []string) (warnings []fleet.Warning) {
+	if !slices.Contains(lost, ops.CreateActivation.Name) && !slices.Contains(lost, policy.All) {
+		return nil
+	}
+
+	all, _ := Activations(ctx, api)
+	for _, a := range all {
+		if a.Operator == string(name) && Usable(a) {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("hosts can still join with a token that %s has created", name),
+				Remedy:  "to end it: fleet activation rm " + a.ActivationId,
+			})
+		}
+	}
+	return warnings
 }
 
 // Remove revokes operators and their usable activations, and reports each step to

@@ -37,10 +37,15 @@ const lookBack = fleet.GroupUseRepeat + time.Hour
 const maxEarlier = 20
 
 // OpenAtStart describes the sessions and background jobs that were still open when the period of a
-// search by account began. Their first lines are older, so the search itself omits them.
+// search by account began. Their first lines are older, so the search itself omits them. It adds
+// those of reportedLate, whose lines are newer.
 func OpenAtStart(ctx context.Context, api *client.Client, req fleet.ListAuditRequest) ([]string, error) {
-	if len(req.Accounts) == 0 || req.Period.Since.IsZero() {
+	if len(req.Accounts) == 0 {
 		return nil, nil
+	}
+	late, err := reportedLate(ctx, api, req)
+	if err != nil || req.Period.Since.IsZero() {
+		return late, err
 	}
 
 	earlier := fleet.ListAuditRequest{
@@ -54,7 +59,47 @@ func OpenAtStart(ctx context.Context, api *client.Client, req fleet.ListAuditReq
 	if _, err := List(ctx, api, earlier, open.add); err != nil {
 		return nil, fmt.Errorf("look for sessions that began earlier: %w", err)
 	}
-	return open.notes(), nil
+	return append(open.notes(), late...), nil
+}
+
+// reportedLate describes the uses of groups that overlap the period of a search, but that a host
+// reported only afterward, for example because its agent was stopped.
+func reportedLate(ctx context.Context, api *client.Client, req fleet.ListAuditRequest) ([]string, error) {
+	if req.Period.Until.IsZero() {
+		return nil, nil
+	}
+
+	later := fleet.ListAuditRequest{
+		Actions:   []string{fleet.ActionStartGroupUse, fleet.ActionEndGroupUse},
+		Accounts:  req.Accounts,
+		Hosts:     req.Hosts,
+		Operators: req.Operators,
+		Period:    fleet.AuditPeriod{Since: req.Period.Until},
+	}
+	late := lateUses{period: req.Period, open: openUses{}}
+	if _, err := List(ctx, api, later, late.add); err != nil {
+		return nil, fmt.Errorf("look for late reports: %w", err)
+	}
+	return late.open.describe("open in this period, but reported at"), nil
+}
+
+// lateUses has the late start lines of the uses that began before a period ended, and did not end before it began.
+type lateUses struct {
+	period fleet.AuditPeriod
+	open   openUses
+}
+
+func (late lateUses) add(r *fleet.AuditRecord, line []byte) error {
+	limit := late.period.Until
+	if r.Action == fleet.ActionEndGroupUse {
+		limit = late.period.Since
+	}
+
+	happened, err := time.Parse(fleet.AuditTimeLayout, r.Detail["Happened"])
+	if wasLate := err == nil; wasLate && happened.Before(limit) {
+		return late.open.add(r, line)
+	}
+	return nil
 }
 
 // openUses has the latest start line of each session and use of groups whose end it has not seen.
@@ -84,13 +129,18 @@ func (open openUses) add(r *fleet.AuditRecord, _ []byte) error {
 	return nil
 }
 
-func (open openUses) notes() (notes []string) {
+func (open openUses) notes() []string {
+	return open.describe("still open when this period began, from")
+}
+
+// describe returns a note for each line, which starts with a label and the line's time.
+func (open openUses) describe(label string) (notes []string) {
 	lines := slices.SortedFunc(maps.Values(open), func(a, b *fleet.AuditRecord) int { return cmp.Compare(a.Seq, b.Seq) })
 	for _, r := range lines[:min(len(lines), maxEarlier)] {
-		notes = append(notes, fmt.Sprintf("still open when this period began, from %s: %s", word(r.Time), Sentence(r, nil)))
+		notes = append(notes, fmt.Sprintf("%s %s: %s", label, word(r.Time), Sentence(r, nil)))
 	}
 	if more := len(lines) - maxEarlier; more > 0 {
-		notes = append(notes, fmt.Sprintf("%d more were still open; to list them, start the period a day earlier", more))
+		notes = append(notes, fmt.Sprintf("%d more were open; to list them, search a longer period", more))
 	}
 	return notes
 }

@@ -3,6 +3,7 @@ package audit
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -37,5 +38,21 @@ func TestOpenAtStart(t *testing.T) {
 	}
 	if got := open.notes(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// A host's agent was stopped, and reports three uses of sudo after a period. Only the one that overlaps it counts.
+func TestLateReports(t *testing.T) {
+	at := func(minute int) time.Time { return time.Date(2027, 1, 1, 12, minute, 0, 0, time.UTC) }
+	late := lateUses{period: fleet.AuditPeriod{Since: at(10), Until: at(20)}, open: openUses{}}
+	for session, minutes := range map[string][2]int{"before": {1, 9}, "overlaps": {8, 12}, "after": {21, 22}} {
+		for i, action := range []string{fleet.ActionStartGroupUse, fleet.ActionEndGroupUse} {
+			detail := map[string]string{"Happened": at(minutes[i]).Format(fleet.AuditTimeLayout)}
+			testcheck.NoError(t, late.add(&fleet.AuditRecord{Activity: fleet.Activity{Action: action, Target: session, Detail: detail}}, nil))
+		}
+	}
+
+	if len(late.open) != 1 || late.open[useKey{session: "overlaps"}] == nil {
+		t.Errorf("got %v, want only the use that overlaps the period", late.open)
 	}
 }

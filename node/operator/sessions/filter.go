@@ -8,6 +8,8 @@ import (
 	"fleet/node/ssm"
 )
 
+const invokedAfter = "InvokedAfter"
+
 // A Filter holds the flags of "fleet session ls". All fields are optional.
 type Filter struct {
 	Host, User, Operator string
@@ -35,7 +37,7 @@ func (f Filter) Query(now time.Time) (q fleet.ListSessionSummariesRequest, filte
 			return q, nil, err
 		}
 		q.Since = summaryBound(since)
-		filters = append(filters, ssm.CommandFilter{Key: "InvokedAfter", Value: since.UTC().Format(time.RFC3339)})
+		filters = append(filters, ssm.CommandFilter{Key: invokedAfter, Value: since.UTC().Format(time.RFC3339)})
 	}
 	if f.Until != "" {
 		until, err := operator.ParseWhen("until", f.Until, now, endOfDay)

@@ -6,6 +6,7 @@ package sessions
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"filippo.io/age"
@@ -16,6 +17,7 @@ import (
 	"fleet/node/operator/transcript"
 	"fleet/node/protocol/sessioncast"
 	"fleet/node/spec/policy"
+	"fleet/node/ssm"
 )
 
 // searchTime limits the time for one recording, so that a huge one does not hold up the others.
@@ -63,7 +65,7 @@ func Search(ctx context.Context, api *client.Client, in []View, keys []age.Ident
 }
 
 func search(ctx context.Context, in []View, limit int, find func(View) (*transcript.Line, error)) (*SearchResult, error) {
-	result := &SearchResult{}
+	result := &SearchResult{Matches: []Match{}, Unknown: []Unsearched{}} // not null in JSON
 	for i, s := range in {
 		if len(result.Matches) == limit {
 			result.Remaining = len(in) - i
@@ -136,4 +138,25 @@ func firstMatch(ctx context.Context, api *client.Client, id fleet.CommandID, key
 		return &found, nil
 	}
 	return nil, err
+}
+
+// ListOpenSince is like List, but includes the sessions that began before q.Since and were still open then.
+func (r Reader) ListOpenSince(ctx context.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter, limit int) ([]View, error) {
+	since := q.Since
+	if since == 0 {
+		return r.List(ctx, q, filters, limit)
+	}
+
+	const lookBack = 25 * time.Hour // no session lasts longer than a day
+	earliest := time.Unix(0, since.Nanos()).Add(-lookBack)
+	q.Since = summaryBound(earliest)
+	filters = slices.Clone(filters)
+	for i, f := range filters {
+		if f.Key == invokedAfter {
+			filters[i].Value = earliest.UTC().Format(time.RFC3339)
+		}
+	}
+
+	all, err := r.List(ctx, q, filters, limit)
+	return slices.DeleteFunc(all, func(v View) bool { return v.Ended != 0 && v.Ended < since }), err
 }
