@@ -153,6 +153,9 @@ func TestDegradedBoot(t *testing.T) {
 		}
 	}
 	l.Host("healthy").Sh("systemctl is-active app setup retry | uniq").Has(`\Aactive\n\z`)
+
+	// A repeated reboot has nothing to compare with, and says so.
+	l.Host("ctl").RunIn(lab.Input{Limit: 4 * time.Minute}, "fleet", "reboot", "late", "--yes").OK().Has(`not checked: .*late.service`)
 }
 
 // A host that is removed, or removes fleet, stops its commands and reports the ports that will open.

@@ -71,7 +71,7 @@ func TestResourceVerdicts(t *testing.T) {
 		h.Sh("sed -i '1i PermitRootLogin yes' /etc/lab_sshd && mkdir -p /run/sshd && ssh-keygen -q -t ed25519 -N '' -f /root/hostkey").OK()
 		h.Sh("/usr/sbin/sshd -T -f /etc/lab_sshd -h /root/hostkey").OK().Has("permitrootlogin yes")
 
-		h.slowly("fleet", "state", "run", "every").OK()
+		h.slowly("fleet", "state", "run", "every").OK().Has("other lines also match regexp")
 
 		h.Fleet("state", "show", "every").Has("other lines also match regexp.*line 1")
 	})

@@ -221,6 +221,7 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 			r.Hosts = now.Hosts
 		}
 		lines = append(lines, ActiveText(r.AssociationView))
+		printRemarks(env, c, api, r.Name)
 	}
 
 	if err := Print(env, c, r, lines...); err != nil {

@@ -74,6 +74,7 @@ type plugin struct {
 type beforeReboot struct {
 	Boot                string
 	Services, MayVanish []string
+	Broken              []string // had failed or kept restarting, and so are not checked
 }
 
 // Run implements runcmd.Plugin.
@@ -112,11 +113,12 @@ func (p plugin) loadOrRemember(ctx context.Context, t *runcmd.Task, boot string)
 	if err != nil {
 		return before, err
 	}
-	for _, unit := range looping {
-		fmt.Fprintf(t.Stdout, "note: %s was already restarting before the reboot, so it is not checked\n", unit)
+	failed, err := p.systemd.FailedUnits(ctx)
+	if err != nil {
+		return before, err
 	}
 
-	before = beforeReboot{Boot: boot, Services: expected.Services, MayVanish: expected.MayVanish}
+	before = beforeReboot{Boot: boot, Services: expected.Services, MayVanish: expected.MayVanish, Broken: slices.Concat(looping, failed)}
 	content, err = json.Marshal(before)
 	if err != nil {
 		return before, err
@@ -140,6 +142,9 @@ func (p plugin) verify(ctx context.Context, t *runcmd.Task, before beforeReboot)
 	problems, err := p.systemd.AwaitStable(ctx, expected)
 	if err != nil {
 		return failure(ctx, fmt.Errorf("rebooted, but cannot check the services: %w", err))
+	}
+	if len(before.Broken) > 0 {
+		fmt.Fprintf(t.Stderr, "note: these were already failing before the reboot, so they are not checked: %s\n", fleet.FewOf(before.Broken))
 	}
 	if len(problems) == 0 {
 		fmt.Fprintln(t.Stdout, "rebooted")

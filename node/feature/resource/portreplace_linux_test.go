@@ -117,6 +117,23 @@ func TestSharedRuleStays(t *testing.T) {
 	}
 }
 
+// A command has closed a port, and an edit of an association drops its source by mistake. Correcting
+// the edit will not close the port again, so the step warns.
+func TestOverriddenRuleIsNamed(t *testing.T) {
+	r := newPortRig(t)
+	r.apply("", closedToAll)
+	r.apply("ssh", openToA)
+
+	got := r.run(t.Context(), document.ActionPort, rigInputs{"port": "22"}, func(t *runcmd.Task) {
+		t.Association = "ssh"
+		t.PortRules = func() []string { return []string{"open 22/tcp"} }
+	})
+
+	if want := `overrides the rule "closed 22/tcp", which a command set`; !strings.Contains(got.stderr, want) {
+		t.Errorf("got the warnings %q, want %q", got.stderr, want)
+	}
+}
+
 // The last of two associations that gives up a rule removes it.
 func TestLastOwnerRemovesRule(t *testing.T) {
 	r := newPortRig(t)

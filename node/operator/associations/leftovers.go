@@ -102,7 +102,7 @@ func leftoverWarnings(name, whoKeeps string, resources, rules []string) (warning
 	if len(rules) > 0 {
 		warnings = append(warnings, fleet.Warning{
 			Message: fmt.Sprintf("association %s: %s firewall rules that it no longer manages: %s", name, whoKeeps, operator.Some(rules)),
-			Remedy:  "to reverse one, run Fleet-Port with the same Port and Source, and the opposite State",
+			Remedy:  "Fleet-Port with the same Port and Source and the opposite State replaces such a rule, and overrides wider ones for that source",
 		})
 	}
 	if len(resources) > 0 {

@@ -59,8 +59,14 @@ func Search(ctx context.Context, api *client.Client, in []View, keys []age.Ident
 		return nil, err
 	}
 
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	return search(ctx, in, limit, func(s View) (*transcript.Line, error) {
-		return firstMatch(ctx, api, fleet.CommandID(s.CommandId), keys, text)
+		line, err := firstMatch(ctx, api, fleet.CommandID(s.CommandId), keys, text)
+		if hasRoles := access != nil; !hasRoles && fleet.KindOf(err) == fleet.Denied {
+			stop(err) // the denial holds for every host
+		}
+		return line, err
 	})
 }
 

@@ -121,7 +121,7 @@ func (d deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 		return false, pathError(dir, name, err)
 	case ctx.Err() != nil:
 		return false, ctx.Err()
-	case d.exclude.match(at, info.IsDir()):
+	case d.exclude.match(at, info.IsDir() || info.Mode().Type() == fs.ModeSymlink): // a link can stand for a folder
 		return false, nil
 	case info.IsDir():
 		emptied, err := d.removeContents(ctx, dir, name, at)

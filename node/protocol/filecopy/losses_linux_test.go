@@ -26,12 +26,15 @@ func TestFolderDoesNotDetachAVolume(t *testing.T) {
 			wantError(t, h.err, "--exclude-files")
 			wantTree(t, h.dir, before)
 
-			// The advice works.
-			n.order.Exclude = []string{"uploads"}
-			n.copy("site")
-			testcheck.NoError(t, h.err)
+			// The advice works, also with --delete and the name as a folder's.
 			before["site/index"] = "new"
-			wantTree(t, h.dir, before)
+			n.order.Delete = true
+			for _, pattern := range []string{"uploads", "uploads/"} {
+				n.order.Exclude = []string{pattern}
+				n.copy("site")
+				testcheck.NoError(t, h.err)
+				wantTree(t, h.dir, before)
+			}
 		})
 	}
 }

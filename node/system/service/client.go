@@ -31,6 +31,11 @@ func (c Client) ShowAll(ctx context.Context, properties string, names []string) 
 	return ParseUnits(out), err
 }
 
+// FailedUnits returns the services, sockets and mounts that have failed.
+func (c Client) FailedUnits(ctx context.Context) ([]string, error) {
+	return c.listUnits(ctx, "service,socket,mount", "failed")
+}
+
 // listUnits returns the names of the units of a type that are in a state, such as "running".
 func (c Client) listUnits(ctx context.Context, unitType, state string) (names []string, _ error) {
 	out, err := c(ctx, "systemctl", "list-units", "--type="+unitType, "--state="+state, "--plain", "--full", "--no-legend", "--no-pager")

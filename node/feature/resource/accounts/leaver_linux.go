@@ -31,6 +31,10 @@ func (u *userSpec) removeOrLock(ctx context.Context, s *converge.Step, uid strin
 	if lockErr != nil || keysErr != nil {
 		return errors.Join(removeErr, lockErr, keysErr)
 	}
+	if s.Association != "" {
+		return fmt.Errorf("%w; the account is locked, but after a failed rollout, the earlier version can restore its access: "+
+			"roll out Locked=True and ExclusiveKeys=True without State=absent first", removeErr)
+	}
 	return fmt.Errorf("%w; the account is locked until it can be removed", removeErr)
 }
 

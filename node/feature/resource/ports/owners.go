@@ -37,6 +37,13 @@ type ownedRule struct {
 	Rule    portRule `json:"rule"`
 }
 
+func (o ownedRule) setter() string {
+	if o.Owner == anyCommand {
+		return "a command"
+	}
+	return "association " + o.Owner
+}
+
 // MarshalText implements encoding.TextMarshaler.
 func (r portRule) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 

@@ -61,7 +61,9 @@ func (a *Action) recordAndReplace(ctx context.Context, s *converge.Step, r portR
 	if slices.Contains(declared, r) {
 		owner = s.Association
 	}
-	record := withRule(stored, ownedRule{Owner: owner, Backend: backend, Rule: r})
+	applied := ownedRule{Owner: owner, Backend: backend, Rule: r}
+	remarkOnOverridden(s, stored, applied)
+	record := withRule(stored, applied)
 
 	save := func() error {
 		if s.Check || s.Verifying || slices.Equal(record, stored) {
@@ -101,6 +103,20 @@ func (a *Action) recordAndReplace(ctx context.Context, s *converge.Step, r portR
 	return nil
 }
 
+// remarkOnOverridden names the rules of other owners from which an association's rule takes ports. A
+// later edit removes the association's rule, but does not bring those back.
+func remarkOnOverridden(s *converge.Step, record []ownedRule, applied ownedRule) {
+	if applied.Owner == anyCommand {
+		return
+	}
+	for _, o := range record {
+		rest := applied.Rule.subtractFromOpposing([]portRule{o.Rule})
+		if o.Owner != applied.Owner && o.Backend == applied.Backend && !slices.Equal(rest, []portRule{o.Rule}) {
+			s.Remark("it overrides the rule %q, which %s set; undoing this change does not restore that rule", o.Rule, o.setter())
+		}
+	}
+}
+
 // hasAll reports whether each declared rule is on record for an owner, or at least the part of it that a
 // later rule has not overridden.
 func hasAll(record []ownedRule, owner string, declared []portRule) bool {
@@ -130,10 +146,8 @@ func (a *Action) removeOwnRule(ctx context.Context, s *converge.Step, old ownedR
 		case o.Backend != old.Backend:
 		case o.Rule != old.Rule:
 			removal.kept = append(removal.kept, o.Rule)
-		case o.Owner == anyCommand:
-			return reportKept(s, old.Rule, "a command also set it")
 		default:
-			return reportKept(s, old.Rule, "association "+o.Owner+" also set it")
+			return reportKept(s, old.Rule, o.setter()+" also set it")
 		}
 	}
 
@@ -146,7 +160,9 @@ func (a *Action) removeOwnRule(ctx context.Context, s *converge.Step, old ownedR
 }
 
 // reportKept reports that an association gives up a rule that stays in the firewall. That counts as a
-// change, so that it appears in the result of the rollout.
+// change, so that it stays in the host's history.
 func reportKept(s *converge.Step, r portRule, reason string) error {
-	return s.Change(fmt.Sprintf("the earlier rule %q stays, because %s", r, reason), func() error { return nil })
+	text := fmt.Sprintf("the earlier rule %q stays, because %s", r, reason)
+	s.Remark("%s", text)
+	return s.Change(text, func() error { return nil })
 }
