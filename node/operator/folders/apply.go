@@ -147,7 +147,9 @@ func versionRequests(ctx context.Context, api *client.Client, typ string, change
 		if change.Pause {
 			request.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(change.To, change.From)}}
 		}
-		annotate(&request.DefineItem, change.annotations)
+		if change.annotations != nil {
+			annotate(&request.DefineItem, change.annotations.values)
+		}
 		batch = append(batch, request)
 	}
 	return batch, nil

@@ -36,7 +36,7 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		pauses:  map[string]bool{},
 		counts:  map[string]int{},
 
-		annotations: map[string]map[string]string{},
+		annotations: map[string]*annotationEdit{},
 	}
 	for _, t := range definition.InFolders() {
 		if err := plan.planType(ctx, api, t, local, prune, contents); err != nil {
@@ -147,7 +147,7 @@ func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 		case definitions.IsSecret(v.Attributes):
 			return fleet.Errorf(fleet.Conflict, "%s is a secret in the fleet, but the folder has a plaintext value for it", v.Name).
 				WithHint("remove it from the folder, and set it with: fleet param put %s --secret", v.Name)
-		case change.Pause || len(change.annotations) > 0 || !definitions.Matches(&v, item.Content, item.Attributes):
+		case change.Pause || change.annotations != nil || !definitions.Matches(&v, item.Content, item.Attributes):
 			change.Change = Update
 			change.From = v.Version
 			change.Have = &v

@@ -13,6 +13,9 @@ import (
 	"fleet/node/spec/notification"
 )
 
+// An annotationEdit has the annotations to set, and an empty value for each one to drop.
+type annotationEdit struct{ values map[string]string }
+
 // storedDestinations returns those of a stored definition. The result is not nil.
 func storedDestinations(v *fleet.DefinitionView) folder.Destinations {
 	all := folder.Destinations{}
@@ -44,7 +47,7 @@ func (p *Plan) planDestinations(d pair, wanted folder.Destinations) error {
 			after[key] = ""
 		}
 	}
-	p.annotations[d.item.Key()] = after
+	p.annotations[d.item.Key()] = &annotationEdit{after}
 	return nil
 }
 

@@ -36,7 +36,7 @@ type Change struct {
 
 	Pause bool `json:"Pause,omitempty"` // the change pauses a window or association
 
-	annotations map[string]string // those to set, or with an empty value to drop; see planDestinations
+	annotations *annotationEdit // nil if they stay; a pointer keeps Change comparable
 
 	Labels *LabelChange `json:"Labels,omitempty"` // for the type folder.Labels, which has neither Item nor Have
 
@@ -67,7 +67,7 @@ func (c *Change) String() string {
 	if c.Pause {
 		text += "  paused"
 	}
-	if c.Change == Update && len(c.annotations) > 0 {
+	if c.Change == Update && c.annotations != nil {
 		text += "  destinations"
 	}
 	return text
@@ -122,7 +122,7 @@ type Plan struct {
 	counts    map[string]int  // stored definitions by type
 	pauses    map[string]bool // whether to pause a definition, by Item.Key
 
-	annotations map[string]map[string]string // for each Change, by Item.Key
+	annotations map[string]*annotationEdit // for each Change, by Item.Key
 
 	pausedInFile []string             // the associations whose files ask for that
 	linter       *associations.Linter // has the associations as they will be
