@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
+	"fleet/node/lib/savedtext"
 	"fleet/node/spec/folder"
 )
 
@@ -72,6 +73,10 @@ func readRecord(dir string) (*record, error) {
 func parseRecord(text []byte) (*record, error) {
 	var read record
 	if text != nil {
+		text, err := savedtext.Decode(text) // it is committed, so an editor may have saved it
+		if err != nil {
+			return nil, err
+		}
 		if err := json.Unmarshal(text, &read); err != nil {
 			return nil, err
 		}
