@@ -55,6 +55,8 @@ func (h *quorumHost) fill(t *testing.T, f *Facts, name, word, manager string, at
 				value = at.Format(time.RFC3339)
 			case a.Name == "Manager":
 				value = manager
+			case typ.Table == AssociationTable && a.Name == "Parameters":
+				value = "" // every scope hides it; see the script param-rotation
 			}
 			c.Attributes, c.Rows[0] = append(c.Attributes, a.Name), append(c.Rows[0], value)
 		}
