@@ -288,3 +288,25 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 		t.Errorf("a snapshot reordered the rollouts: %s is active, and %s the last", got.Active.ID, got.Last.ID)
 	}
 }
+
+// The time of a resumption survives an edit and a snapshot. Clients of release 0.5.0 would reject it.
+func TestResumptionIsRecorded(t *testing.T) {
+	w := newAssociation(t)
+	w.must(w.pauseAssociation())
+	w.now += second
+	resumed := w.now
+	resume := entry.DefineItemV1{Name: "s", Expect: 1, Labels: []entry.LabelMoveV1{{Label: fleet.PausedLabel, From: 1}}}
+	authority := w.authority(policy.DefineAssociation, "", entry.DefineV1{Items: []entry.DefineItemV1{resume}})
+
+	w.must(&entry.Define{Authority: authority, Type: fleet.AssociationType})
+	w.now += second
+	w.must(w.association("s"))
+
+	if got := w.fsm.Store().Definition(fleet.AssociationType, "s").Resumed; got != resumed {
+		t.Errorf("it was resumed at %d, want %d", got, resumed)
+	}
+	mustRoundTrip(t, w.fsm)
+	if d := checkEnvelope(t, w.fsm, entry.TrustLevel-1).Store().Definition(fleet.AssociationType, "s"); d == nil || d.Resumed != 0 {
+		t.Errorf("an older client gets %+v, want the association without that time", d)
+	}
+}

@@ -218,7 +218,8 @@ def test_untidy_account(tmp_path):
         for name in windows:
             assert target.next_runs(name) == source.next_runs(name), name
         day_later = source.association("daily")["LastExecutionDate"] + datetime.timedelta(days=1)
-        assert promised_run(second, "daily") == day_later.replace(second=0, microsecond=0)
+        # The second import ignores a shift of two minutes, and the summary omits the seconds.
+        assert datetime.timedelta() <= day_later - promised_run(second, "daily") < datetime.timedelta(minutes=3)
         for name in ["patch", "report", "strict"]:
             assert promised_run(second, name) == weekly
 
