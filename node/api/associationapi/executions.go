@@ -270,7 +270,8 @@ func (h *history) forgottenFailures(e *execution, known []fleet.HostExecutionRes
 		due := timetable.Next(host, h.name, time.Unix(0, e.at-1))
 		next := timetable.Next(host, h.name, due)
 		overlaps := func(p inventorydb.FailurePeriod) bool {
-			return !due.After(p.Until) && (next.IsZero() || next.After(p.From))
+			_, isOwnVersion := h.versions[p.Version] // otherwise a deleted association had the same name
+			return isOwnVersion && !due.After(p.Until) && (next.IsZero() || next.After(p.From))
 		}
 		if slices.ContainsFunc(periods, overlaps) {
 			const reason = "the host reported a failure around this time, and its runs are no longer available"

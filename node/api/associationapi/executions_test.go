@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -132,5 +133,19 @@ func TestOldFailuresStayListed(t *testing.T) {
 	want := "0/1/0" + strings.Repeat(" 1/0/0", fleet.KeptHostRuns)
 	if got := h.summary(); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// A host failed around the time of an execution, and is no longer a target. That does not count if it
+// ran a deleted association of the same name, whose version numbers were not reused.
+func TestFailureOfADeletedNamesakeDoesNotCount(t *testing.T) {
+	for version, want := range map[uint32]string{1: "1/0/1", 7: "1/0/0"} {
+		h := newHourlyHistory(t, "rate(1 hour)")
+		h.ran("a", "s")
+		h.failures = map[fleet.NodeID][]inventorydb.FailurePeriod{"b": {{Version: version, From: midnight, Until: midnight.Add(24 * time.Hour)}}}
+
+		if got := h.summary(); got != want {
+			t.Errorf("with a failure of version %d: got %s, want %s", version, got, want)
+		}
 	}
 }
