@@ -14,7 +14,7 @@ SEEDS=60
 BUGS='
 permission | a host runs a paused association          | node/feature/statemanager/due.go    | s/case s.Paused:/case false:/
 untrue     | an interrupted association run is in sync | node/feature/statemanager/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
-lost       | a new version forgets an earlier pause    | raftfsm/definitions.go             | s/ slices.Clone(old.Labels),/ nil,/
+lost       | a new version forgets an earlier pause    | raftfsm/definitions.go             | s/ slices.Clone(old.Labels)$/ nil/
 second     | a voter reboots while another is down     | node/agent/rebootguard/rebootguard.go | s/-len(names) > len(voters)/-len(names) >= len(voters)/
 due        | a missed window counts as skipped         | node/command/engine/engine.go      | s/r.setFinalStatus(fleet.ExecutionMissed,/r.setFinalStatus(fleet.ExecutionSkipped,/
 mixed      | apply stores a commit piece by piece      | node/operator/folders/commit.go    | s/if level < entry.ChangeLevel {/if level >= entry.ChangeLevel {/
