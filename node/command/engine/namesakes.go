@@ -14,7 +14,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// excludedNames returns the names of the removed hosts that a target excludes by name.
+// excludedNames returns the names of the hosts that a target excludes by name. A reimaged machine
+// can join before or after its old record is removed, so both kinds of record count.
 func excludedNames(v state.View, t *fleet.WindowTarget) map[string]bool {
 	if len(t.Exclude) == 0 || v.Features() < entry.TrustLevel {
 		return nil
@@ -23,8 +24,14 @@ func excludedNames(v state.View, t *fleet.WindowTarget) map[string]bool {
 	names := map[string]bool{}
 	written := strings.Join(t.Exclude, ",")
 	for _, id := range t.ExcludeIds {
-		// An ID is how an author tells two hosts with the same name apart.
-		if removal := v.Removal(v.Successor(id)); removal != nil && !strings.Contains(written, string(id)) {
+		if strings.Contains(written, string(id)) {
+			continue // an ID is how an author tells two hosts with the same name apart
+		}
+
+		latest := v.Successor(id)
+		if n := v.Node(latest); n != nil {
+			names[n.Name] = true
+		} else if removal := v.Removal(latest); removal != nil {
 			names[removal.Node.Name] = true
 		}
 	}
@@ -36,9 +43,10 @@ func excludedNamesakes(v state.View, targets []fleet.WindowTarget) (namesakes []
 	for _, t := range targets {
 		onlyByID := t
 		onlyByID.Exclude = nil
+		wouldSelect := matcher(v, &onlyByID)
 		for name := range excludedNames(v, &t) {
 			for _, n := range v.NodesByName(name) {
-				if matcher(v, &onlyByID)(n) && !slices.Contains(namesakes, n) {
+				if wouldSelect(n) && !slices.Contains(namesakes, n) {
 					namesakes = append(namesakes, n)
 				}
 			}

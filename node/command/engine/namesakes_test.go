@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 func newWorldAt(t *testing.T, level uint32) *world {
@@ -40,6 +41,17 @@ func TestWindowExcludesANamesake(t *testing.T) {
 			w.want(c.want)
 		})
 	}
+}
+
+// An excluded host is reimaged, and joins again before its old record is removed.
+func TestWindowExcludesAReimagedHost(t *testing.T) {
+	w := newWorldAt(t, entry.TrustLevel)
+	w.put("ada", task{Targets: allExceptA("a")})
+	w.write(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: nodeID("d"), Name: "a", Key: key("d").Public()}) })
+
+	w.tick(time.Hour)
+
+	w.want("InProgress: t1[bcv] InProgress")
 }
 
 // An association excludes host a, which joins again with the ID of d. It must not be assigned to it.

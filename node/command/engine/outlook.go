@@ -37,7 +37,7 @@ type Part struct {
 	// Rejoined are the hosts that it no longer selects, because they have joined again under their names.
 	Rejoined []*fleet.Node
 
-	// Namesakes are the hosts that it excludes only because they have the names of removed hosts.
+	// Namesakes are the hosts that it excludes only because they have the names of excluded hosts.
 	Namesakes []*fleet.Node
 
 	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older

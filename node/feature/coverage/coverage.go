@@ -50,7 +50,7 @@ type Work struct {
 
 	leftOut   map[engine.Standing][]*fleet.Node
 	rejoined  []*fleet.Node            // hosts that it named, and that have joined again with another ID
-	namesakes []*fleet.Node            // hosts that it excludes because of the name of a removed host
+	namesakes []*fleet.Node            // hosts that it excludes only because another excluded host had their name
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	defaults  map[string]string        // by package, the default version that an association installs
 	patching  uint32                   // the newest version of an association, while it installs patches

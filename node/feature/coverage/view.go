@@ -59,7 +59,7 @@ func OutsideRoles(owner fleet.OperatorName) string {
 const rejoinedReason = "joined again as a new host"
 
 // namesakeReason is why work excludes a host that its author has not seen.
-const namesakeReason = "excluded as the namesake of a removed host"
+const namesakeReason = "has the name of an excluded host"
 
 // outsideRolesReason is OutsideRoles, with a hint if all hosts are voters.
 func (s *Survey) outsideRolesReason(w *Work, hosts []*fleet.Node) string {
