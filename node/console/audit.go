@@ -115,7 +115,7 @@ func searchAudit(ctx context.Context, c *caller, search auditSearch) (auditPage,
 		line.User = realNames[line.Person]
 		p.Lines = append(p.Lines, line)
 	}
-	p.Notes, err = audit.OpenAtStart(ctx, c.api, req)
+	p.Notes, err = audit.OmittedAccess(ctx, c.api, req)
 	if err != nil {
 		return auditPage{}, err
 	}

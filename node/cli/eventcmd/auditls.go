@@ -70,7 +70,7 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	stillOpen, err := audit.OpenAtStart(c.Context, api, req)
+	omitted, err := audit.OmittedAccess(c.Context, api, req)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 	env.Notes(realNames.Notes())
 
 	exitStatus := auditLsNotes(env, &req, found, printer.count())
-	for _, note := range stillOpen {
+	for _, note := range omitted {
 		env.Say(note)
 	}
 	if printer.count() == 0 {

@@ -51,14 +51,12 @@ func logoutWarnings(ctx context.Context, path string, opts client.Options) (warn
 		})
 	}
 
-	activations, _ := access.Activations(ctx, api)
+	activations, _ := access.UsableActivations(ctx, api, api.Operator())
 	for _, a := range activations {
-		if a.Operator == string(api.Operator()) && access.Usable(a) {
-			warnings = append(warnings, fleet.Warning{
-				Message: "logging out ends your join token " + a.ActivationId + " if you created it on this machine",
-				Remedy:  "to keep it, stay logged in until its hosts have joined",
-			})
-		}
+		warnings = append(warnings, fleet.Warning{
+			Message: "logging out ends your join token " + a.ActivationId + " if you created it on this machine",
+			Remedy:  "to keep it, stay logged in until its hosts have joined",
+		})
 	}
 
 	// Only the hosts know whether there are any jobs.

@@ -62,7 +62,9 @@ func (db *system) kill(ctx context.Context, a fleet.PersonalAccount, s selection
 		}
 
 		for _, p := range found {
-			killedManager = killedManager || p.implicit && !p.inSession
+			if p.implicit && !p.inSession {
+				killedManager = true
+			}
 			killIfUnchanged(p.procStatus)
 		}
 		if !sleep.For(killing, killPoll) {

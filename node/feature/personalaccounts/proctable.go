@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet/node/lib/bounded"
+	"fleet/node/system/process"
 )
 
 // loginProcessName is the name of the process that serves an open session; see package login. It adopts
@@ -108,16 +108,7 @@ func readProcessTable() (processTable, error) {
 	return table, nil
 }
 
-func readSudoUID(pid int) string {
-	const maxEnvironment = 1 << 20
-	environment, _ := bounded.ReadFile(fmt.Sprintf("/proc/%d/environ", pid), maxEnvironment) // empty if it has exited
-	for variable := range strings.SplitSeq(string(environment), "\x00") {
-		if uid, found := strings.CutPrefix(variable, "SUDO_UID="); found {
-			return uid
-		}
-	}
-	return ""
-}
+func readSudoUID(pid int) string { return process.Identity{PID: pid}.Getenv("SUDO_UID") }
 
 // find returns the processes of a user with their descendants. With groupIDs, it starts only from
 // those that have one of them.

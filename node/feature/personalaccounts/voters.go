@@ -43,7 +43,7 @@ func (v hostVoters) report(ctx context.Context, uses []rpc.GroupUse) error {
 
 func (v hostVoters) hasLeft() bool { return v.host.Left() }
 
-// noVoters stands in for them in the guard, which has no keys.
+// noVoters is the connection of the guard, which has no keys and so cannot reach a voter.
 type noVoters struct{}
 
 var errNoAgent = errors.New("the agent is not running")

@@ -138,7 +138,7 @@ func TestHeldAccessFollowsRenewals(t *testing.T) {
 	}
 }
 
-// A host names the access that it asks about, and gets no more than the roles give.
+// A host supplies the access that it wants confirmed. A voter confirms only what the roles allow.
 func TestHeldAccessIsChecked(t *testing.T) {
 	w := newLoginWorld(t)
 	for name, change := range map[string]func(*rpc.HeldAccess){

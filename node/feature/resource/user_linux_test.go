@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/command/runcmd"
 	"fleet/node/document"
 )
 
@@ -222,6 +223,13 @@ func TestBusyLeaverIsLocked(t *testing.T) {
 	}
 	r.wantRecord("shadow", "ann", fieldExpires, "1")
 	r.want("home/ann/.ssh/authorized_keys", "-rw------- 1500:1500 ")
+
+	// An association's failed rollout goes back to its earlier version, so the lock may not last.
+	inAssociation := func(t *runcmd.Task) { t.Association = "staff" }
+	got = r.run(t.Context(), ensureUser, rigInputs{"name": "ann", "state": "absent", "locked": true}, inAssociation)
+	if want := "the earlier version can restore its access"; !strings.Contains(got.Reason, want) {
+		t.Errorf("in an association: got the reason %q, want %q", got.Reason, want)
+	}
 }
 
 // The keys are in place, but sshd refuses the account itself.

@@ -172,7 +172,7 @@ func newTeamWorld(t *testing.T) *world {
 }
 
 // Jörg logs in for ten minutes. Then the provider is removed, and so is the host. A review of that day
-// still has his login, with its times and his real name.
+// still has the login, with its times and the real name.
 func TestHistoryKeepsWhatWasRemoved(t *testing.T) {
 	w := newTeamWorld(t)
 	began := w.wait(time.Hour)

@@ -16,7 +16,7 @@ import (
 )
 
 // findHosts returns the current and removed hosts with some names or IDs, or all of them. It adds the removed
-// hosts of the same name, because whoever asks about web1 also means the machine that was web1 last week.
+// hosts of the same name, because a review of web1 must include the machine that was web1 last week.
 func findHosts(v state.View, wanted []string) ([]*fleet.Node, error) {
 	all := v.Nodes()
 	for _, removal := range v.Removals() {

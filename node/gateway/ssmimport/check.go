@@ -74,7 +74,8 @@ func (a *Account) checkCandidates(candidates []*candidate, before map[string]*fo
 			if c.problem != "" {
 				continue
 			}
-			if c.problem = f.newProblem(c); c.problem != "" {
+			c.problem = f.newProblem(c)
+			if c.problem != "" {
 				f.withdraw(c)
 				changed = true
 			}

@@ -166,7 +166,7 @@ func updateParts(inFolder, imported *folder.Item, keys []string) *folder.Item {
 	return updated
 }
 
-// assumedBase stands in for the record of a definition that has none, as after an import by 0.5.0. The
+// assumedBase returns the base for a definition that has no record, as after an import by 0.5.0. The
 // account wins wherever it has a part, except that a window keeps the tasks that the user may have added.
 func assumedBase(inFolder, imported *folder.Item) digests {
 	ours, theirs := digestsOf(inFolder), digestsOf(imported)

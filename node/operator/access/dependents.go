@@ -169,7 +169,7 @@ func listSignedObjects(ctx context.Context, api *client.Client, name fleet.Opera
 		}
 	}
 
-	activations, err := usableActivations(ctx, api, name)
+	activations, err := UsableActivations(ctx, api, name)
 	for _, a := range activations {
 		all = append(all, fleet.Dependent{Type: typeActivation, Name: a.ActivationId})
 	}

@@ -43,20 +43,21 @@ func errNotAnOperator(name fleet.OperatorName) error {
 }
 
 // SurvivingTokens warns about an operator's join tokens that still work, although the operator has
-// lost the permission for new ones. lost is from Update. The result is advice, so it ignores errors.
+// lost the permission for new ones. lost is from Update.
 func SurvivingTokens(ctx context.Context, api *client.Client, name fleet.OperatorName, lost []string) (warnings []fleet.Warning) {
 	if !slices.Contains(lost, ops.CreateActivation.Name) && !slices.Contains(lost, policy.All) {
 		return nil
 	}
 
-	all, _ := Activations(ctx, api)
-	for _, a := range all {
-		if a.Operator == string(name) && Usable(a) {
-			warnings = append(warnings, fleet.Warning{
-				Message: fmt.Sprintf("hosts can still join with a token that %s has created", name),
-				Remedy:  "to end it: fleet activation rm " + a.ActivationId,
-			})
-		}
+	usable, err := UsableActivations(ctx, api, name)
+	if err != nil {
+		return []fleet.Warning{{Message: fmt.Sprintf("cannot list the join tokens of %s, which may still work: %v", name, err)}}
+	}
+	for _, a := range usable {
+		warnings = append(warnings, fleet.Warning{
+			Message: fmt.Sprintf("hosts can still join with a token that %s has created", name),
+			Remedy:  "to end it: fleet activation rm " + a.ActivationId,
+		})
 	}
 	return warnings
 }
@@ -118,8 +119,8 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 	return nil
 }
 
-// usableActivations returns an operator's activations with which hosts can still join.
-func usableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
+// UsableActivations returns an operator's activations with which hosts can still join.
+func UsableActivations(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]ssm.Activation, error) {
 	all, err := Activations(ctx, api)
 	if err != nil {
 		return nil, err

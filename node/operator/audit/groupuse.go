@@ -33,13 +33,12 @@ func groupUseSentence(r *fleet.AuditRecord) string {
 // lookBack covers the longest session, and the interval at which hosts report background jobs again.
 const lookBack = fleet.GroupUseRepeat + time.Hour
 
-// maxEarlier limits the notes of OpenAtStart.
+// maxEarlier limits the notes of OmittedAccess.
 const maxEarlier = 20
 
-// OpenAtStart describes the sessions and background jobs that were still open when the period of a
-// search by account began. Their first lines are older, so the search itself omits them. It adds
-// those of reportedLate, whose lines are newer.
-func OpenAtStart(ctx context.Context, api *client.Client, req fleet.ListAuditRequest) ([]string, error) {
+// OmittedAccess describes the sessions and background jobs that overlap the period of a search by
+// account, but whose first lines are outside it: they began earlier, or a host reported them late.
+func OmittedAccess(ctx context.Context, api *client.Client, req fleet.ListAuditRequest) ([]string, error) {
 	if len(req.Accounts) == 0 {
 		return nil, nil
 	}

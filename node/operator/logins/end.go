@@ -75,12 +75,11 @@ func inUse(ctx context.Context, api *client.Client) (bool, error) {
 		return true, nil
 	}
 
-	activations, err := access.Activations(ctx, api)
+	activations, err := access.UsableActivations(ctx, api, person)
 	if err != nil {
 		return false, err
 	}
-	isOwnAndUsable := func(a ssm.Activation) bool { return a.Operator == string(person) && access.Usable(a) }
-	if slices.ContainsFunc(activations, isOwnAndUsable) {
+	if len(activations) > 0 {
 		return true, nil
 	}
 

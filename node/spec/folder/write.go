@@ -85,12 +85,14 @@ func (f *Folder) Write(items, remove []*Item) (*Written, error) {
 		if same(before[file], after[file]) {
 			continue
 		}
-		isList := after[file][0].Type == Parameter || after[file][0].Type == fleet.GrantType
-		comments := commentsIn(f.Path(file))
+		var comments map[string]bool
+		if typ := after[file][0].Type; typ == Parameter || typ == fleet.GrantType {
+			comments = commentsIn(f.Path(file))
+		}
 		if err := writeFile(f.Path(file), after[file]); err != nil {
 			return w, err
 		}
-		if isList && losesAny(comments, commentsIn(f.Path(file))) {
+		if len(comments) > 0 && losesAny(comments, commentsIn(f.Path(file))) {
 			w.LostComments = append(w.LostComments, file)
 		}
 		w.Files = append(w.Files, file)
