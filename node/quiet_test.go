@@ -84,6 +84,13 @@ func TestQuietHosts(t *testing.T) {
 			return all
 		}
 		before := links()
+
+		// Each voter times its own excuse, and one that joined the quorum after n4's first heartbeat
+		// starts later. A heartbeat to both brings them into step, so that rounds can be counted.
+		b.awaitExcuse("n4")
+		b.nodes["n4"].beats.Kick()
+		time.Sleep(time.Second)
+
 		if rounds := b.countBeats(); rounds < 2 || rounds > 4 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 3", rounds)
 		}
