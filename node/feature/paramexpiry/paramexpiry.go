@@ -115,7 +115,7 @@ func findDue(v state.View, now time.Time) (expired []string, notes []entry.Note)
 		}
 		policies := parampolicy.Of(d)
 		notes = append(notes, dueNotifications(d, policies, now)...)
-		if policies.Expired(now) {
+		if policies.Expired(now) && !mayHaveLostExtension(v, d) {
 			expired = append(expired, d.Name)
 		}
 	}

@@ -96,3 +96,37 @@ func TestPoliciesWaitAfterARestore(t *testing.T) {
 	txn.PutCondition(&state.Condition{Key: state.AutomationCondition, Value: state.AutomationPaused, Since: january(30).UnixNano()})
 	wantActions(t, txn, january(31), "")
 }
+
+// A restore without a pause may have lost an extension. The parameter is kept, with a warning, until
+// an operator has stored it again or reviewed its date.
+func TestExpirationFromBeforeARestore(t *testing.T) {
+	for name, c := range map[string]struct {
+		stored, restored, resumed int // days in January; the parameter expires on the 20th
+		held                      bool
+	}{
+		"expired before the restore":       {stored: 1, restored: 25, held: true},
+		"expires after the restore":        {stored: 1, restored: 10, held: true},
+		"resumed after an earlier restore": {stored: 1, resumed: 5, restored: 10, held: true},
+		"stored again":                     {stored: 11, restored: 10},
+		"reviewed":                         {stored: 1, restored: 10, resumed: 11},
+	} {
+		t.Run(name, func(t *testing.T) {
+			txn := newState(t)
+			putParameter(t, txn, parampolicy.Pending, january(c.stored))
+			txn.PutCondition(&state.Condition{Key: state.RestoreCondition, Value: "2", Since: january(c.restored).UnixNano()})
+			if c.resumed != 0 {
+				txn.PutCondition(&state.Condition{Key: state.AutomationCondition, Value: state.AutomationResumed, Since: january(c.resumed).UnixNano()})
+			}
+
+			deleted, _ := findDue(txn.View, january(31))
+			held := findHeld(txn.View, january(31))
+
+			if (len(held) == 1) != c.held || len(held)+len(deleted) != 1 {
+				t.Errorf("deletes %q and warns about %q; want it held: %t", deleted, held, c.held)
+			}
+			if early := findHeld(txn.View, january(19)); len(early) > 0 {
+				t.Errorf("warns about %q before it expires, want no warning", early)
+			}
+		})
+	}
+}

@@ -44,6 +44,9 @@ func (p *Part) signExpiry(ctx context.Context, req *rpc.ExpiryRequest) (*rpc.Sig
 	if d == nil || d.Newest().Removed || !parampolicy.Of(d).Expired(p.Host.Now()) {
 		return nil, fleet.Errorf(fleet.Conflict, "the parameter has not expired by its clock")
 	}
+	if mayHaveLostExtension(v, d) {
+		return nil, fleet.Errorf(fleet.Conflict, "a restore may have lost an extension of the parameter")
+	}
 
 	removal, err := raftfsm.ExpiryEffect(v, d, req.Stamp)
 	if err != nil {
