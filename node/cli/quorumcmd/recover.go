@@ -42,9 +42,11 @@ fleet, if this host missed the last quorum change, or if its clock is implausibl
 
 Example:
   systemctl stop fleet
-  fleet quorum recover --root-key /media/usb/acme.key
+  fleet quorum recover --root-key /media/usb/acme.key --dry-run
+  fleet quorum recover --root-key /media/usb/acme.key --pause-automation
   systemctl start fleet
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
+  fleet backup resume
 
 If the root key has a passphrase, you are prompted for it, or it is read from the
 file named by FLEET_ROOT_PASSPHRASE_FILE.
