@@ -74,7 +74,7 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string)
 	n := 0
 	for _, v := range s.Voters {
 		last = max(last, v.Last)
-		if v.Problem == "" {
+		if v.Problem == "" && v.Last != 0 { // the first backup may still be running, or hang
 			n++
 		}
 	}
