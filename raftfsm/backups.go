@@ -42,6 +42,10 @@ func mayBackUpKeys(op *fleet.Operator) error {
 var errBackupKeysLevel = fleet.Errorf(fleet.Conflict, "scheduled backups with keys require release 0.5.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
+// ErrBackupFilesLevel rejects a backup with stored files below entry.TrustLevel.
+var ErrBackupFilesLevel = fleet.Errorf(fleet.Conflict, "backups with stored files require release 0.6.0 on all voters").
+	WithHint("upgrade them: fleet upgrade --help")
+
 // checkScheduleLevel rejects a request with a field that not all voters support yet. An older voter
 // rejects a field that it does not know, and all voters must reach the same result.
 func (s *step) checkScheduleLevel(request []byte) error {
@@ -55,6 +59,9 @@ func (s *step) checkScheduleLevel(request []byte) error {
 	}
 	if entry.NeedsBackupKeysLevel(request) && s.Features() < entry.BackupKeysLevel {
 		return errBackupKeysLevel
+	}
+	if entry.NeedsBackupFilesLevel(request) && s.Features() < entry.TrustLevel {
+		return ErrBackupFilesLevel
 	}
 	return nil
 }
@@ -109,6 +116,7 @@ func newSchedule(req *entry.ScheduleBackupV1, op fleet.OperatorName, stamp int64
 		Owner:      fleet.OperatorName(req.Owner),
 		Audit:      req.Audit,
 		Keys:       req.Keys,
+		Files:      req.Files,
 	}
 }
 

@@ -130,3 +130,20 @@ func TestScheduleWithAuditPausesWithoutRead(t *testing.T) {
 	w.must(w.putOperator("bob", entry.PutOperatorV1{Roles: []string{"backups"}}))
 	testcheck.Error(t, StillMayBackUp(w.fsm.Store().View, row), fleet.Denied, "audit trail")
 }
+
+// A schedule with stored files waits for the level at which all voters and older clients can handle it.
+func TestScheduleWithFiles(t *testing.T) {
+	w := newWorld(t)
+	withFiles := func(r *entry.ScheduleBackupV1) { r.Files = true }
+
+	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.refused(w.backups("nightly", withFiles), fleet.Conflict)
+
+	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel})
+	if row := w.must(w.backups("nightly", withFiles)).(*fleet.BackupSchedule); !row.Files {
+		t.Errorf("stored %+v, want Files", row)
+	}
+	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "nightly")); level != entry.TrustLevel {
+		t.Errorf("the request has level %d, want %d", level, entry.TrustLevel)
+	}
+}

@@ -93,6 +93,8 @@ func requestLevel(row *state.Request) uint32 {
 	switch {
 	case isCommand && entry.NeedsQuotingLevel(row.Request):
 		return entry.TrustLevel
+	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupFilesLevel(row.Request):
+		return entry.TrustLevel
 	case isCommand && entry.NeedsPersonalAccountLevel(row.Request):
 		return entry.PersonalAccountLevel
 	case isCommand && entry.NeedsPackageCheckLevel(row.Request):

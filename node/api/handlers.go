@@ -71,6 +71,7 @@ func (s *Server) newHandlers() *handlers {
 	h.backups = &backupapi.Handlers{
 		Control:     cfg.Control,
 		RPC:         cfg.RPC,
+		Files:       cfg.Files,
 		Backups:     cfg.Backups,
 		Catalog:     cfg.Catalog,
 		Now:         cfg.Now,

@@ -3,6 +3,7 @@ package api
 import (
 	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,5 +47,28 @@ func TestStoredFilesRequireReadHosts(t *testing.T) {
 		if status, answer, _ := outsider.probe(operation, req); status != http.StatusForbidden {
 			t.Errorf("%s without ReadHosts: %d %s", operation, status, answer)
 		}
+	}
+}
+
+// CreateBackup gives access to the stored files that belong in a backup, and to no others.
+func TestBackupServesOnlyItsFiles(t *testing.T) {
+	w := newAuditedTeams(t)
+	manifest := fleet.Sum(emptyManifest).String()
+	wantStatus := func(when string, who *fixture, file string, want int) {
+		t.Helper()
+		if status, answer, _ := who.probe("CreateBackup", object{"Manifest": manifest, "File": file}); status != want {
+			t.Errorf("%s: got %d %s, want %d", when, status, answer, want)
+		}
+	}
+
+	wantStatus("a snapshot's file", w.fixture, manifest, http.StatusNotFound)
+
+	w.define(fleet.HardeningContentType, "ssg.xml", []byte(`{"Manifest":"`+manifest+`"}`))
+	wantStatus("hardening content", w.fixture, manifest, http.StatusOK)
+	wantStatus("without the permission", w.web, manifest, http.StatusForbidden)
+
+	unlisted := object{"Manifest": manifest, "File": fleet.Sum([]byte("unlisted")).String()}
+	if _, answer, _ := w.probe("CreateBackup", unlisted); !strings.Contains(answer, "has no such file") {
+		t.Errorf("a file that is not in the manifest: got %s, want it rejected without asking the stores", answer)
 	}
 }

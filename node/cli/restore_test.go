@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
+
+	"fleet/node/cluster/backup"
 	"fleet/node/lib/testcheck"
 )
 
@@ -279,7 +282,7 @@ func assertSecretAbsent(t *testing.T, dir, secret string) {
 	}
 }
 
-// TestRestoreWithKeys restores a lost voter's identity on an empty machine.
+// TestRestoreWithKeys restores a lost voter's identity and its software package on an empty machine.
 func TestRestoreWithKeys(t *testing.T) {
 	testcheck.Long(t)
 	w, h := newWorld(t), newHosts(t)
@@ -300,7 +303,16 @@ func TestRestoreWithKeys(t *testing.T) {
 	h.start(1)
 	h.wait(1, `reached, last answer`)
 	must("node", "label", "host1", "disk=ssd")
-	must("backup", "create", file, "--with-keys", "--recipient", backupPublic, "--data-dir", h.data(1))
+
+	shop := filepath.Join(h.dir, "shop")
+	testcheck.NoError(t, os.Mkdir(shop, 0o700))
+	for _, script := range []string{"install.sh", "uninstall.sh"} {
+		testcheck.NoError(t, os.WriteFile(filepath.Join(shop, script), []byte("#!/bin/sh\n"), 0o700))
+	}
+	must("package", "put", shop, "--version", "1.0")
+
+	must("backup", "create", file, "--with-keys", "--with-files", "--recipient", backupPublic, "--data-dir", h.data(1))
+	assertNoVoterKeys(t, file)
 	h.halt(1)
 	if err := os.RemoveAll(h.data(1)); err != nil {
 		t.Fatal(err)
@@ -313,5 +325,27 @@ func TestRestoreWithKeys(t *testing.T) {
 	}
 	if got := must("run", "--all", "--", "echo after"); got != "after\n" {
 		t.Errorf("after the restore: %q", got)
+	}
+
+	// This reads the package's files from the store.
+	if out := must("backup", "create", file+"2", "--with-files", "--recipient", backupPublic); !strings.Contains(out, "\nfiles of     package shop:1\n") {
+		t.Errorf("a backup after the restore printed:\n%swant the files of package shop:1", out)
+	}
+}
+
+// assertNoVoterKeys fails unless a backup has only the host's key, like a scheduled one.
+func assertNoVoterKeys(t *testing.T, file string) {
+	t.Helper()
+	key, err := age.ParseX25519Identity(backupKey)
+	testcheck.NoError(t, err)
+	content, err := os.ReadFile(file)
+	testcheck.NoError(t, err)
+	b, err := backup.Read(bytes.NewReader(content), key)
+	testcheck.NoError(t, err)
+
+	for name := range b.Parts {
+		if strings.HasSuffix(name, ".key") && name != "host/keys/agent.key" {
+			t.Errorf("the backup has %s, want only the agent key", name)
+		}
 	}
 }

@@ -12,6 +12,7 @@ type ScheduleBackupRequest struct {
 	Owner      OperatorName `json:"Owner,omitempty"` // a service account; absent: the signer
 	Audit      bool         `json:"Audit,omitempty"` // include the audit trail
 	Keys       bool         `json:"Keys,omitempty"`  // include each voter's host identity
+	Files      bool         `json:"Files,omitempty"` // include software packages, hardening content and advisory data
 }
 
 // DescribeBackupSchedulesRequest has no members.
@@ -38,6 +39,7 @@ type BackupScheduleView struct {
 	Owner      OperatorName  `json:"Owner,omitempty"`     // a service account; absent if Operator owns it
 	Audit      bool          `json:"Audit,omitempty"`     // backups include the audit trail
 	Keys       bool          `json:"Keys,omitempty"`      // backups can be restored on an empty machine
+	Files      bool          `json:"Files,omitempty"`     // backups include software packages, hardening content and advisory data
 }
 
 // VoterBackup is the status of a backup schedule on one voter.
@@ -61,6 +63,7 @@ func BackupScheduleOf(s *BackupSchedule) BackupScheduleView {
 		Keep:       s.Keep,
 		Audit:      s.Audit,
 		Keys:       s.Keys,
+		Files:      s.Files,
 		Recipients: s.Recipients,
 		Operator:   s.Operator,
 		Modified:   InstantOf(s.Modified),

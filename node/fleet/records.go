@@ -137,6 +137,7 @@ type BackupSchedule struct {
 	Owner      OperatorName `msgpack:"w,omitempty"` // a service account; empty if Operator owns it
 	Audit      bool         `msgpack:"a,omitempty"` // backups include the audit trail
 	Keys       bool         `msgpack:"y,omitempty"` // backups include the voter's host identity
+	Files      bool         `msgpack:"f,omitempty"` // backups include stored files
 }
 
 // VoterMark records the progress of a voter's log: it had stored entry Index while in Term.

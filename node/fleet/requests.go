@@ -51,7 +51,12 @@ type GetCallerIdentityResult struct {
 }
 
 // CreateBackupRequest asks for a voter's snapshot of the committed state. The response is not JSON.
-type CreateBackupRequest struct{}
+type CreateBackupRequest struct {
+	// With these, the response is one stored file for the backup instead of the snapshot. They are
+	// the SHA-256 of a definition's list of files, and that of a file in the list or of the list itself.
+	Manifest string `json:"Manifest,omitempty"`
+	File     string `json:"File,omitempty"`
+}
 
 // DescribeProgramRequest asks whether the responding quorum member has a binary, identified by
 // its SHA-256 in hex.

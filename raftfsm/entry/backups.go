@@ -51,6 +51,7 @@ type ScheduleBackupV1 struct {
 	Owner      string   `json:"Owner,omitempty"`      // a service account; requires RoleLevel
 	Audit      bool     `json:"Audit,omitempty"`      // includes the audit trail; requires RecoveryLevel
 	Keys       bool     `json:"Keys,omitempty"`       // includes each voter's host identity; requires BackupKeysLevel
+	Files      bool     `json:"Files,omitempty"`      // includes stored files; requires TrustLevel
 }
 
 // NamesAudit reports whether a ScheduleBackupV1 has the field Audit. Voters below RecoveryLevel
@@ -67,6 +68,13 @@ func NeedsBackupKeysLevel(request []byte) bool {
 	return json.Unmarshal(request, &fields) == nil && fields.Keys != nil
 }
 
+// NeedsBackupFilesLevel reports whether a ScheduleBackupV1 has the field Files. Voters below
+// TrustLevel reject it even if it is false.
+func NeedsBackupFilesLevel(request []byte) bool {
+	var fields struct{ Files json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.Files != nil
+}
+
 // ParseScheduleBackup reads the request of a ScheduleBackup.
 func ParseScheduleBackup(b []byte) (*ScheduleBackupV1, error) { return parse[ScheduleBackupV1](b) }
 
@@ -76,7 +84,7 @@ func (r *ScheduleBackupV1) check() error {
 	}
 	if r.Remove {
 		hasText := r.Schedule != "" || r.Timezone != "" || r.Directory != "" || r.Owner != ""
-		if hasText || r.Keep != 0 || r.Audit || r.Keys || len(r.Recipients) != 0 {
+		if hasText || r.Keep != 0 || r.Audit || r.Keys || r.Files || len(r.Recipients) != 0 {
 			return invalidf(validation, "Remove cannot be combined with other schedule settings")
 		}
 		return nil

@@ -158,6 +158,10 @@ func (v *Voter) buildFeatures() {
 		Key: func() (identity.PrivateKey, bool) {
 			return v.Member.Key, v.Trust().IsVoter(v.ID(), v.Member.Key.Public())
 		},
+		Sets: filestore.SetsToBackUp,
+		CopyFile: func(ctx context.Context, set rpc.StoredSet, file fleet.Digest, to io.Writer) error {
+			return v.cfg.Files.From(set.Stores).For(set.Type).Copy(ctx, file, to)
+		},
 		HostParts: v.cfg.Self.Dir().HostParts,
 		Now:       v.cfg.Now,
 		Others:    v.OtherVoters,

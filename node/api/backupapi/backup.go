@@ -20,8 +20,12 @@ const MaxBackups = 2
 
 // CreateBackup streams a snapshot of the state, from which the client builds the backup. The
 // client detects truncation by verifying the trailer, and also treats a broken connection as
-// an error.
-func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, _ *fleet.CreateBackupRequest) error {
+// an error. It then requests the stored files that it wants to include, one at a time.
+func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, req *fleet.CreateBackupRequest) error {
+	if *req != (fleet.CreateBackupRequest{}) {
+		return h.sendStoredFile(ctx, c, req)
+	}
+
 	level, err := c.ClientLevel()
 	if err != nil {
 		return err

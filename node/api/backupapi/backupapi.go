@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/command/engine"
+	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -19,6 +20,7 @@ type Control interface {
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
 	Control Control
+	Files   *filestore.Store
 	RPC     *rpc.Client
 	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
 	Catalog func(ctx context.Context) (*engine.Catalog, error)

@@ -59,7 +59,7 @@ func (h *Handlers) GetManifest(ctx context.Context, c *apicall.Call, req *fleet.
 	}
 
 	set := sets[i]
-	b, err := h.Files.From(set.Stores, set.Former).Bytes(ctx, set.Manifest, fileset.MaxManifest)
+	b, err := h.Files.From(set.Stores, set.Former).For(set.Type).Bytes(ctx, set.Manifest, fileset.MaxManifest)
 	if err != nil { // another voter would fail too, so the client must not retry
 		return fleet.Errorf(fleet.Conflict, "cannot get the list of files of %s %s: %v", definition.Of(req.Type).Noun, req.Name, err)
 	}

@@ -33,13 +33,14 @@ func BackupCommand(env *cmdenv.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
 				Description: `Back up hosts, people, secrets, all definitions, and commands with their results, but
-not their output. --with-audit adds the audit trail. FILE must not exist.
-The backup is signed with your operator key and encrypted to each --recipient or with
-a passphrase.
+not their output. --with-audit adds the audit trail, and --with-files adds software
+packages, hardening content and advisory data. FILE must not exist.
+The backup is signed with your operator key, encrypted to each --recipient or with
+a passphrase, and read back before it gets its name.
 
-Private keys are excluded unless you pass --with-keys, which adds this voter's keys
+Private keys are excluded unless you pass --with-keys, which adds this voter's host key
 so that you can restore it on an empty machine. Anyone who can decrypt such a backup
-can impersonate the voter.
+can impersonate that host.
 
 A recipient is an age public key (see "fleet backup keygen"); its private key is not
 needed to create backups. Without one, you are prompted for a passphrase, or it is
@@ -48,11 +49,11 @@ Restoring a backup also requires the root key.
 
 Examples:
   fleet backup create acme-2026-11-26.backup --recipient age1qyqszq...
-  fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
+  fleet backup create voter1.backup --recipient age1qyqszq... --with-keys --with-files
   fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(recipientFlags(), []cli.Flag{
-					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
-					withAuditFlag(),
+					opt.WithKeys.Define("include this voter's host key; requires a recipient"),
+					withAuditFlag(), withFilesFlag(),
 				}, dataDirFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 			}, cmdenv.OneArg, cmdenv.WithFormatCheck(backupCreate)),
 			env.Leaf(&cli.Command{
@@ -96,6 +97,10 @@ Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 // backupKeygen generates an age key and prints its recipient.
 func backupKeygen(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
+	if path == "-" {
+		return cmdenv.Usagef("the key cannot be written to stdout, which gets its public key").WithHint("specify a file name")
+	}
+
 	env.Sent = true // later errors concern the file and are not usage errors
 	recipient, created, err := agekeys.GenerateKey(path, env.Now())
 	if err != nil {
@@ -128,6 +133,10 @@ func recipientFlags() []cli.Flag {
 
 func withAuditFlag() cli.Flag {
 	return opt.WithAudit.Define("include the audit trail")
+}
+
+func withFilesFlag() cli.Flag {
+	return opt.WithFiles.Define("include software packages, hardening content and advisory data")
 }
 
 func identityFlag() []cli.Flag {
@@ -164,7 +173,9 @@ func backupPrint(env *cmdenv.Env, c *cli.Context, info *backups.Info) error {
 			"keys of", info.Keys,
 			"holds", backupContents(info),
 			"also holds", also,
-			"audit trail", trail)
+			"audit trail", trail,
+			"files of", fleet.FewOf(info.FilesIncluded),
+			"no files of", fleet.FewOf(info.FilesNotIncluded))
 	}})
 }
 
@@ -195,6 +206,10 @@ func backupContents(info *backups.Info) string {
 
 func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
+	if path == "-" {
+		return cmdenv.Usagef("a backup cannot be written to stdout, because it is read back to verify it").
+			WithHint("specify a file name, and copy the file afterward")
+	}
 	if opt.WithKeys.Get(c) && opt.RecipientsFile.Get(c) == "" && len(opt.Recipient.Get(c)) == 0 {
 		return cmdenv.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
@@ -233,7 +248,7 @@ func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer end()
-	extras := backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c)}
+	extras := backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c), Files: opt.WithFiles.Get(c)}
 	info, err := backups.Create(c.Context, api, cred, path, extras, recipients, env.Now())
 	if err != nil {
 		return err
@@ -251,7 +266,18 @@ func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 			Remedy:  "upgrade fleet on this machine before you inspect or restore the backup",
 		}})
 	}
-	return backupPrint(env, c, info)
+	if !extras.Files && len(info.FilesNotIncluded) > 0 {
+		noteFilesNotIncluded(env, c, api)
+	}
+	if err := backupPrint(env, c, info); err != nil {
+		return err
+	}
+
+	if info.FilesProblem != "" {
+		return fleet.Errorf(fleet.Other, "%s was written, but %s", path, info.FilesProblem).
+			WithHint("create another backup after you have fixed that")
+	}
+	return nil
 }
 
 // namedRecipients returns the recipients given by flags, or nil if there are none.

@@ -57,7 +57,7 @@ Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for e
 DAY or WEEKDAY, or rate(12 hours).
 
 Examples:
-  fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq... --with-keys
+  fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq... --with-keys --with-files
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
   fleet backup schedule put nightly --owner backups` + cmdenv.RequestExits,
@@ -67,7 +67,7 @@ Examples:
 					opt.Directory.Define("absolute path of the backup `DIR` on every voter"),
 					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
 					opt.WithKeys.Define("include each voter's host key, to restore on an empty machine"),
-					withAuditFlag(),
+					withAuditFlag(), withFilesFlag(),
 				}, recipientFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.OneArg, backupSchedulePut),
 			env.Leaf(&cli.Command{
@@ -177,6 +177,10 @@ func writeScheduleSettings(w io.Writer, s fleet.BackupScheduleView) {
 	if s.Keys {
 		keys = "included"
 	}
+	files := "not included"
+	if s.Files {
+		files = "included"
+	}
 	display.WriteProperties(w,
 		"name", string(s.Name),
 		"schedule", scheduleText(s),
@@ -188,7 +192,8 @@ func writeScheduleSettings(w io.Writer, s fleet.BackupScheduleView) {
 		"by", string(s.Operator),
 		"owner", string(s.Owner),
 		"audit", audit,
-		"keys", keys)
+		"keys", keys,
+		"files", files)
 }
 
 // writeLastBackups writes each voter's last successful backup.
@@ -229,6 +234,7 @@ func scheduleSettings(env *cmdenv.Env, c *cli.Context) (*fleet.ScheduleBackupReq
 		Keep:      opt.Keep.Get(c),
 		Audit:     opt.WithAudit.Get(c),
 		Keys:      opt.WithKeys.Get(c),
+		Files:     opt.WithFiles.Get(c),
 	}
 	for _, r := range recipients {
 		req.Recipients = append(req.Recipients, fmt.Sprint(r))
@@ -249,7 +255,7 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 	// --owner alone changes only the owner of an existing schedule, so settings stays nil.
 	var settings *fleet.ScheduleBackupRequest
 	hasSettings := flagdef.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
-		opt.WithAudit, opt.WithKeys, opt.Recipient, opt.RecipientsFile)
+		opt.WithAudit, opt.WithFiles, opt.WithKeys, opt.Recipient, opt.RecipientsFile)
 	if owner == "" || hasSettings {
 		if settings, err = scheduleSettings(env, c); err != nil {
 			return err
@@ -268,6 +274,9 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 
 	if settings == nil {
 		env.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
+	}
+	if !saved.Files {
+		noteFilesNotIncluded(env, c, api)
 	}
 
 	// Scripts may match the text of earlier releases, so only a terminal gets the second wording.

@@ -6,7 +6,7 @@ import "fleet/node/cli/flagdef"
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
 	Compromised, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys flagdef.Bool
-	Withdraw, WithoutSecrets                                                         flagdef.Bool
+	Withdraw, WithFiles, WithoutSecrets                                              flagdef.Bool
 
 	Keep flagdef.Int
 

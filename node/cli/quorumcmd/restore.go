@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"filippo.io/age"
@@ -41,6 +42,9 @@ Changes after the backup are lost: newer hosts must join again, removed hosts an
 operators are back, and associations and secrets go back to their earlier versions.
 Hosts apply those within seconds, unless you pause automation.
 
+The files of a --with-files backup are restored too. Warnings name the software
+packages, hardening content, advisory data and snapshots that the backup lacks.
+
 --dry-run lists what the fleet goes back to. Run it while the agent still runs, to see
 which hosts differ. With --root-key, it also makes the checks of a restore.
 
@@ -60,7 +64,7 @@ Example:
   fleet quorum add host2 host3 --root-key acme.key
   fleet backup resume
 
-Exit codes: 0 success, 1 failed and the fleet is unchanged,
+Exit codes: 0 success, 1 failed and the fleet is unchanged unless the error says otherwise,
 4 wrong key or passphrase, 64 usage error`,
 		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable, the clock is implausible, or an unknown key signed the backup")),
 	}, cmdenv.OneArg, cmdenv.WithFormatCheck(backupRestore))
@@ -94,6 +98,13 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	if b.HasFiles() {
+		if err := checkReadableTwice(o.Path, "stored files"); err != nil {
+			return err
+		}
+	}
+	warnOfMissingFiles(env, b)
+
 	if cmdenv.Opt.DryRun.Get(c) {
 		if err := previewRestore(env, c, cfg, b); err != nil {
 			return err
@@ -119,15 +130,30 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		return unlessDryRun(err)
 	}
 
+	// The fleet is restored, and works without the files, so their failure does not undo that.
+	filesErr := restoreFiles(b, o.Path, cfg.DataDir, identities)
 	printErr := printRecovered(env, c, cfg, o.File, done)
 	warnOfBrokenSchedules(env, cfg, b)
+	if filesErr != nil {
+		return fleet.Errorf(fleet.Other, "the fleet is restored, but not all of its stored files: %v", filesErr).
+			WithHint("fix the cause, move %s away and restore again; or start the agent, and store the files that fleet status names again",
+				filepath.Join(cfg.DataDir, "quorum"))
+	}
 	return printErr
+}
+
+// checkReadableTwice fails if the backup is a pipe or a device. contents names what the second read extracts.
+func checkReadableTwice(path, contents string) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return fleet.Errorf(fleet.Invalid, "a backup with %s is read twice, so it must be a regular file", contents)
+	}
+	return nil
 }
 
 // copyAuditTrail reads the backup's file a second time, to extract the audit trail.
 func copyAuditTrail(to io.Writer, b *backup.Backup, path string, identities []age.Identity) error {
-	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return fleet.Errorf(fleet.Invalid, "a backup with an audit trail is read twice, so it must be a regular file")
+	if err := checkReadableTwice(path, "an audit trail"); err != nil {
+		return err
 	}
 	f, err := os.Open(path)
 	if err != nil {

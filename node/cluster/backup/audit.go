@@ -8,8 +8,6 @@ import (
 
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
-
-	"fleet/node/fleet"
 )
 
 // auditPart holds audit lines, compressed with zstd. It can be large, so it is never kept in memory.
@@ -41,11 +39,7 @@ func (w *Writer) writeAudit() error {
 // be discarded.
 func (b *Backup) CopyAudit(to io.Writer, file io.Reader, identities ...age.Identity) error {
 	extract := func(compressed io.Writer) error {
-		again, err := read(file, compressed, identities)
-		if err == nil && again.Signature.Digest != b.Signature.Digest {
-			return fleet.Errorf(fleet.Corrupt, "the backup file has changed while it was read")
-		}
-		return err
+		return b.readAgain(file, extraction{audit: compressed}, identities)
 	}
 
 	decompress := func(compressed io.Reader) error {

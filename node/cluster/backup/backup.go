@@ -5,13 +5,13 @@
 // voter (see Scheduler). Write access to the backup location is therefore not enough to forge
 // one.
 //
-// A backup consists of parts: the state as a raftfsm snapshot and, on request, the keys of one
-// quorum member. Read verifies everything before returning any of it, including all operator
+// A backup consists of parts: the state as a raftfsm snapshot and, on request, the audit trail,
+// the keys of one quorum member, and stored files such as software packages. Read verifies everything before returning any of it, including all operator
 // and root key signatures. For what those cannot prove, see raftfsm.Unproven and
 // Backup.SignerProblem.
 //
-// A backup does not contain the root key, operator keys or bulk data (command output), which
-// is content-addressed and stays on the hosts.
+// A backup does not contain the root key, operator keys or command output, which is
+// content-addressed and stays on the hosts.
 //
 // A client that is older than the fleet receives and stores the state in an envelope
 // (raftfsm.FSM.Unwrap). Only then is the whole state held as bytes; otherwise it streams.
@@ -28,22 +28,26 @@ import (
 )
 
 // The plaintext is an 8-byte magic, a 1-byte version and the fleet ID, followed by frames {1
-// byte kind, u32 length, body}. A part is a name frame followed by data frames. The final
-// frame is the signature over all preceding bytes (identity.FileSignature).
+// byte kind, u32 length, body}. A part is a name frame followed by data frames. A stored
+// file is a file frame, data frames and an end frame; see storedfiles.go. The final frame
+// is the signature over all preceding bytes (identity.FileSignature).
 const (
 	magic    = "FLEETBAK"
 	fleetLen = 32 // characters of a fleet's ID
 
 	// All format versions have the same layout. Version 2 marks a state at entry.RoleLevel or
 	// later, so that older releases report the backup as too new instead of corrupt. Version 3
-	// adds auditPart.
-	baseVersion = 1
-	roleVersion = 2
-	version     = 3
+	// adds auditPart, and version 4 adds stored files.
+	baseVersion  = 1
+	roleVersion  = 2
+	auditVersion = 3
+	version      = 4
 
 	framePart      = 1
 	frameData      = 2
 	frameSignature = 3
+	frameFile      = 4 // {SHA-256, u64 size}
+	frameFileEnd   = 5 // empty
 
 	frameHeaderLen = 5 // the kind and the length
 	maxData        = 1 << 20
@@ -67,6 +71,8 @@ type Backup struct {
 	FSM       *raftfsm.FSM      // the restored state machine
 	Parts     map[string][]byte // excludes the state and the audit trail
 	HasAudit  bool
+
+	files map[fleet.Digest]bool // the stored files that it has, intact
 }
 
 // State returns the state in the backup.

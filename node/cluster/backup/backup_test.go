@@ -253,6 +253,10 @@ func TestMalformedBackups(t *testing.T) {
 		"two states":             {[]func(*Writer) error{state, frame(framePart, StatePart), f.end}, "unexpected part"},
 		"a part twice":           {[]func(*Writer) error{state, frame(framePart, "keys/a"), frame(framePart, "keys/a"), f.end}, "unexpected part"},
 		"a path":                 {[]func(*Writer) error{state, frame(framePart, "/etc/passwd"), f.end}, "unexpected part"},
+		"a short file header":    {[]func(*Writer) error{state, frame(frameFile, "x"), f.end}, "header of a stored file"},
+		"a file that is too big": {[]func(*Writer) error{state, frame(frameFile, strings.Repeat("x", fileHeadLen)), f.end}, "exceeds the limit"},
+		"a file without an end":  {[]func(*Writer) error{state, frame(frameFile, string(make([]byte, fileHeadLen))), f.end}, "in a stored file"},
+		"an end without a file":  {[]func(*Writer) error{state, frame(frameFileEnd, ""), f.end}, "frame type 5"},
 		"an unknown frame":       {[]func(*Writer) error{state, frame(9, "x"), f.end}, "frame type 9"},
 		"something behind":       {[]func(*Writer) error{state, late}, "trailing data"},
 		"another content":        {[]func(*Writer) error{state, unsigned}, "does not match the signature of ada@desk"},
@@ -262,19 +266,19 @@ func TestMalformedBackups(t *testing.T) {
 		"no signature": {[]func(*Writer) error{state, func(w *Writer) error { return w.out.Flush() }}, "unexpected EOF"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := readPlain(bytes.NewReader(f.inner(t, c.steps...)), io.Discard)
+			_, err := readPlain(bytes.NewReader(f.inner(t, c.steps...)), extraction{})
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
 		})
 	}
-	if _, err := readPlain(bytes.NewReader(f.inner(t, state, f.end)), io.Discard); err != nil {
+	if _, err := readPlain(bytes.NewReader(f.inner(t, state, f.end)), extraction{}); err != nil {
 		t.Error("valid backup:", err)
 	}
 	newer := f.inner(t, state, f.end)
 	newer[len(magic)] = version + 1
-	_, err := readPlain(bytes.NewReader(newer), io.Discard)
-	testcheck.Error(t, err, fleet.Invalid, "it has version 4")
+	_, err := readPlain(bytes.NewReader(newer), extraction{})
+	testcheck.Error(t, err, fleet.Invalid, "it has version 5")
 }
 
 // TestGolden checks that a stored version 1 backup is still readable.
@@ -287,7 +291,7 @@ func TestGolden(t *testing.T) {
 	}
 	b, err := os.ReadFile(path)
 	testcheck.NoError(t, err)
-	got, err := readPlain(bytes.NewReader(b), io.Discard)
+	got, err := readPlain(bytes.NewReader(b), extraction{})
 	testcheck.NoError(t, err)
 	if nodes := got.State().Nodes(); len(nodes) != 1 || nodes[0].Name != "host1" || string(got.Parts["keys/a"]) != "key" || !got.SignedByOperator() {
 		t.Errorf("got %+v with %v", nodes, got.Parts)
@@ -298,9 +302,10 @@ func FuzzRead(f *testing.F) {
 	fl := newTestFleet(f)
 	f.Add(fl.inner(f, fl.stateStep(f), fl.end))
 	f.Add(fl.inner(f, fl.stateStep(f), frame(framePart, "keys/a"), frame(frameData, "key"), fl.end))
+	f.Add(fl.withFiles(f, newTestStore()))
 	f.Add([]byte(magic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, err := readPlain(bytes.NewReader(b), io.Discard)
+		got, err := readPlain(bytes.NewReader(b), extraction{})
 		if (got == nil || got.FSM == nil) && err == nil {
 			t.Error("neither a backup nor an error")
 		}

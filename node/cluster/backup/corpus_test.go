@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -33,7 +32,7 @@ func TestCorpus(t *testing.T) {
 	for _, file := range files {
 		b, err := os.ReadFile(file)
 		testcheck.NoError(t, err)
-		got, err := readPlain(bytes.NewReader(b), io.Discard)
+		got, err := readPlain(bytes.NewReader(b), extraction{})
 		testcheck.NoError(t, err)
 		if s := got.State(); len(s.Nodes()) != 1 || s.Features() < entry.RoleLevel || !got.SignedByOperator() {
 			t.Errorf("%s: got %+v with %d hosts at level %d", file, got.Signature, len(s.Nodes()), s.Features())

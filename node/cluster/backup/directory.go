@@ -14,11 +14,12 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/system/disk"
 	"fleet/raftfsm/entry"
 )
 
-// This file manages the directory of a backup schedule. Its listing is the only record of past
-// backups, and several schedules and voters may share it. Each file is therefore named
+// This file manages the directory of a backup schedule. Its listing decides which backups
+// exist, and several schedules and voters may share it. Each file is therefore named
 //
 //	SCHEDULE.HOST.TIME.SIZE.backup
 //
@@ -93,6 +94,9 @@ type file struct {
 	name string
 	at   time.Time // creation time; zero if the file is invalid
 	size int64
+
+	modified time.Time // from the listing
+	damaged  bool      // it differs from its receipt
 }
 
 // valid reports whether the file has the size in its name, and is not dated in the future.
@@ -158,6 +162,7 @@ func (s *Scheduler) listBackupFiles(dir *os.Root, name fleet.ScheduleName, now t
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
 		}
+		f.modified = info.ModTime()
 		inFuture := f.at.Sub(now) > entry.Skew
 		if info.Size() != f.size || inFuture {
 			f.at = time.Time{} // marks the file as invalid, and sorts it first
@@ -167,4 +172,24 @@ func (s *Scheduler) listBackupFiles(dir *os.Root, name fleet.ScheduleName, now t
 
 	slices.SortFunc(all, func(a, b file) int { return cmp.Or(a.at.Compare(b.at), cmp.Compare(a.name, b.name)) })
 	return all, nil
+}
+
+// mountPoint returns the directory at which the file system of path is mounted.
+func mountPoint(path string) (string, error) {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return "", fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
+	}
+
+	for ; filepath.Dir(path) != path; path = filepath.Dir(path) {
+		info, err := os.Stat(path)
+		parent, parentErr := os.Stat(filepath.Dir(path))
+		if err := cmp.Or(err, parentErr); err != nil {
+			return "", fleet.Errorf(fleet.Invalid, "backup directory: %w", err)
+		}
+		if disk.Device(info) != disk.Device(parent) {
+			break
+		}
+	}
+	return path, nil
 }

@@ -1,10 +1,11 @@
 package backup
 
-// This file performs one check of a backup schedule. The files in its directory are the only record
-// of past backups, so a backup is due if the newest file predates the last scheduled time. Pruning
-// deletes the files in excess of the schedule's Keep count.
+// This file performs one check of a backup schedule. A backup is due if the newest intact file in its
+// directory predates the last scheduled time. Pruning deletes the files in excess of the schedule's
+// Keep count.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -48,21 +49,36 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 		return before, false, err
 	}
 
+	if err := s.checkMount(spec, all); err != nil {
+		return before, false, err
+	}
+	all = s.markDamaged(dir, spec, all)
+
 	status = newestStatus(spec, all)
 	due := lastDueTime(when, signed, now)
 
 	// Prune first, since Keep may have been lowered to free space. A failure does not prevent a
 	// backup that is due, because backUp prunes again.
-	all, pruneErr := prune(dir, all, spec.Keep)
+	all, pruneErr := prune(dir, s.prunable(spec, all), spec.Keep)
 	if !status.Last.Before(due) {
-		return status, false, pruneErr
+		return status, false, cmp.Or(pruneErr, s.checkComplete(spec, status), checkNotEnded(spec, when, now))
 	}
 
 	made, writeAttempted, err := s.backUp(ctx, dir, spec, all, now)
 	if made != nil {
 		status = made.status(spec)
 	}
-	return status, writeAttempted, err
+	return status, writeAttempted, cmp.Or(err, s.checkComplete(spec, status))
+}
+
+// checkNotEnded returns an error if a schedule will never create another backup, because it names
+// a year or a time that has passed.
+func checkNotEnded(spec *fleet.BackupSchedule, when *schedule.Schedule, now time.Time) error {
+	if !when.Next(now).IsZero() {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "%s matches no future date", spec.Schedule).
+		WithHint("store it with another --schedule, or remove it: fleet backup schedule rm %s", spec.Name)
 }
 
 // lastDueTime returns the latest time, up to now, at which a schedule required a backup. The time
@@ -103,11 +119,18 @@ func (s *Scheduler) backUp(ctx context.Context, dir *os.Root, spec *fleet.Backup
 
 	made, err := s.write(ctx, dir, spec, to, now)
 	if err != nil {
-		return nil, true, err
+		return nil, !errors.As(err, new(noStateError)), err
 	}
 
 	// If a file with this name existed, it was overwritten.
 	existing = slices.DeleteFunc(existing, func(f file) bool { return f.name == made.name })
-	_, err = prune(dir, append(existing, made), spec.Keep)
+	existing = s.prunable(spec, existing)
+
+	// A damaged file is first in pruning order. It must go now, because it would look intact later.
+	keep := spec.Keep
+	if len(existing) > 0 && existing[0].damaged {
+		keep = min(keep, len(existing))
+	}
+	_, err = prune(dir, append(existing, made), keep)
 	return &made, true, err
 }

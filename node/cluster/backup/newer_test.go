@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -57,7 +56,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 		var file bytes.Buffer
 		w, err := age.Encrypt(&file, k.Recipient())
 		testcheck.NoError(t, err)
-		_, err = w.Write(append([]byte(magic+"\x04"), f.id...))
+		_, err = w.Write(append(append([]byte(magic), version+1), f.id...))
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, w.Close())
 		_, err = Read(&file, k)
@@ -83,7 +82,7 @@ func TestVersionFollowsFeatureLevel(t *testing.T) {
 		if !bytes.Contains(file, f.state(t)) {
 			t.Errorf("level %d: the backup does not contain the snapshot unchanged", level)
 		}
-		b, err := readPlain(bytes.NewReader(file), io.Discard)
+		b, err := readPlain(bytes.NewReader(file), extraction{})
 		testcheck.NoError(t, err)
 		if b.FSM.Hash() != f.fsm.Hash() {
 			t.Errorf("level %d: the state changed", level)

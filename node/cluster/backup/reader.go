@@ -6,6 +6,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -25,10 +26,26 @@ import (
 // is Denied if no identity matches, Corrupt for a corrupt file, and Invalid for a backup from
 // a newer release.
 func Read(from io.Reader, identities ...age.Identity) (*Backup, error) {
-	return read(from, io.Discard, identities)
+	return read(from, extraction{}, identities)
 }
 
-func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, error) {
+// An extraction receives the contents that are too large for memory. Without a receiver, they are
+// only verified.
+type extraction struct {
+	audit io.Writer
+	files FileSaver
+}
+
+// readAgain reads the backup's file a second time, to extract something from it.
+func (b *Backup) readAgain(file io.Reader, to extraction, identities []age.Identity) error {
+	again, err := read(file, to, identities)
+	if err == nil && again.Signature.Digest != b.Signature.Digest {
+		return fleet.Errorf(fleet.Corrupt, "the backup file has changed while it was read")
+	}
+	return err
+}
+
+func read(from io.Reader, to extraction, identities []age.Identity) (*Backup, error) {
 	plain, err := age.Decrypt(from, identities...)
 	if err != nil {
 		if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
@@ -37,7 +54,7 @@ func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, 
 		return nil, fleet.Errorf(fleet.Corrupt, "not a fleet backup: %w", err)
 	}
 
-	b, err := readPlain(plain, audit)
+	b, err := readPlain(plain, to)
 	var newer *raftfsm.NewerError
 	switch {
 	case errors.As(err, &newer):
@@ -51,9 +68,9 @@ func read(from io.Reader, audit io.Writer, identities []age.Identity) (*Backup, 
 const upgradeHint = "upgrade fleet on this machine, then try again"
 
 // readPlain parses the decrypted stream.
-func readPlain(from io.Reader, audit io.Writer) (*Backup, error) {
+func readPlain(from io.Reader, to extraction) (*Backup, error) {
 	r := &reader{r: bufio.NewReaderSize(from, 1<<16), sum: sha256.New()}
-	return r.read(audit)
+	return r.read(to)
 }
 
 // A reader reads the plaintext, and hashes it for the signature.
@@ -124,14 +141,14 @@ func (r *reader) readHeader() (fleet.ID, error) {
 }
 
 // read parses the whole backup.
-func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
+func (r *reader) read(to extraction) (_ *Backup, err error) {
 	id, err := r.readHeader()
 	if err != nil {
 		return nil, err
 	}
 
-	b := &Backup{Parts: map[string][]byte{}}
-	parts := &partReceiver{fleet: id, backup: b, audit: audit}
+	b := &Backup{Parts: map[string][]byte{}, files: map[fleet.Digest]bool{}}
+	parts := &partReceiver{fleet: id, backup: b, audit: cmp.Or(to.audit, io.Discard)}
 	defer func() {
 		// The state is restored in a goroutine, which must not outlive this call.
 		if parts.state != nil {
@@ -155,6 +172,11 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 			}
 		case frameData:
 			if err := parts.add(body); err != nil {
+				return nil, err
+			}
+		case frameFile:
+			parts.current = "" // the part cannot continue after the file
+			if err := r.readStoredFile(b, body, to.files); err != nil {
 				return nil, err
 			}
 		case frameSignature:

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"path/filepath"
@@ -53,6 +54,10 @@ type SchedulerConfig struct {
 	// HostParts returns the parts that re-create this host on an empty machine, by name.
 	HostParts func() (map[string][]byte, error)
 
+	// Sets lists the stored files to include, and CopyFile supplies them.
+	Sets     func(*state.Store) []rpc.StoredSet
+	CopyFile FileSource
+
 	Others func() []fleet.NodeID // the other voters
 	RPC    *rpc.Client           // for calls to the other voters
 
@@ -62,8 +67,8 @@ type SchedulerConfig struct {
 // Scheduler creates scheduled backups on one voter. Each voter writes its own, so losing one
 // voter does not lose the others' backups.
 //
-// The directory's contents are the only record of past backups. A backup is due when the
-// newest file is older than the last scheduled time, or than the schedule itself. So a missed
+// The directory's contents decide which backups exist. A backup is due when the newest
+// intact file is older than the last scheduled time, or than the schedule itself. So a missed
 // backup is made later, a deleted one is re-created, and a new schedule shows immediately
 // whether it works. A file gets its final name once it is complete, synced and read back. Only
 // then is an old one deleted to make up for it, and only files named for this schedule and
@@ -76,6 +81,8 @@ type Scheduler struct {
 	cfg SchedulerConfig
 
 	writing chan struct{} // semaphore for backups in progress
+
+	receipts receipts
 
 	mu   sync.Mutex // guards jobs
 	jobs map[destination]*job
@@ -104,11 +111,18 @@ type job struct {
 
 // NewScheduler returns a Scheduler. Call Run to start it.
 func NewScheduler(cfg SchedulerConfig) *Scheduler {
-	return &Scheduler{cfg: cfg, writing: make(chan struct{}, maxConcurrent), jobs: map[destination]*job{}}
+	return &Scheduler{
+		cfg:      cfg,
+		writing:  make(chan struct{}, maxConcurrent),
+		receipts: receipts{verified: map[receipt]verification{}},
+		jobs:     map[destination]*job{},
+	}
 }
 
 // Run makes backups until ctx is done.
 func (s *Scheduler) Run(ctx context.Context) error {
+	s.loadReceipts()
+
 	var wg sync.WaitGroup
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
@@ -222,7 +236,7 @@ func (s *Scheduler) runJob(ctx context.Context, j *job) {
 	j.status = status
 	j.busy = false
 	j.backoff = 0
-	if err != nil && writeAttempted {
+	if err != nil && writeAttempted && !errors.As(err, new(errIncomplete)) {
 		j.backoff = backoffChecks
 	}
 }

@@ -35,3 +35,32 @@ func TestSchedulerFullDisk(t *testing.T) {
 		}
 	})
 }
+
+// The backup directory is a mount point, and the host reboots without the mount. Nothing is written
+// to the disk below it until the mount is back.
+func TestSchedulerMissingMount(t *testing.T) {
+	simulate(t, func(k *testVoter) {
+		mount := func() error { return syscall.Mount("fleet-test", k.dir, "tmpfs", 0, "size=12m,mode=700") }
+		unmount := func() { testcheck.NoError(t, syscall.Unmount(k.dir, syscall.MNT_DETACH)) }
+		if err := mount(); err != nil {
+			k.t.Skipf("needs a mount: %v", err)
+		}
+		k.schedule("nightly", nightly, nil)
+		k.want("nightly", "20000101T000000")
+
+		k.stop()
+		unmount()
+		k.start()
+		k.pass(3 * time.Hour)
+
+		k.want("nightly")
+		k.warns("is no longer mounted")
+
+		testcheck.NoError(t, mount())
+		defer unmount()
+		k.pass(checkInterval)
+
+		k.want("nightly", "20000101T030100")
+		k.warns("")
+	})
+}

@@ -37,6 +37,7 @@ type testVoter struct {
 	key       *age.X25519Identity
 	dir       string
 	scheduler *Scheduler
+	stop      func()
 	nonce     byte
 	index     uint64
 
@@ -62,17 +63,26 @@ func simulate(t *testing.T, test func(k *testVoter)) {
 			Key:    func() (identity.PrivateKey, bool) { return k.voter, k.votes.Load() },
 			Logger: slog.New(slog.DiscardHandler),
 		})
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error)
-		go func() { done <- k.scheduler.Run(ctx) }()
-		defer func() { // also when the test skips or fails
-			cancel()
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		}()
+		k.start()
+		defer func() { k.stop() }() // also when the test skips or fails
 		test(k)
 	})
+}
+
+// start runs a new Scheduler, as a new agent process does.
+func (k *testVoter) start() {
+	k.scheduler = NewScheduler(k.scheduler.cfg)
+	ctx, cancel := context.WithCancel(k.t.Context())
+	done := make(chan error)
+	go func() { done <- k.scheduler.Run(ctx) }()
+
+	k.stop = func() {
+		cancel()
+		if err := <-done; err != nil {
+			k.t.Error(err)
+		}
+	}
+	synctest.Wait()
 }
 
 func (k *testVoter) now() time.Time { return time.Now().Add(time.Duration(k.skew.Load())) }
@@ -284,7 +294,7 @@ func TestSchedulerCorruptFiles(t *testing.T) {
 		k.warns("no quorum; the latest backup is from 2000-01-03T00:03:00Z")
 		k.state.Store(nil)
 		k.pass((backoffChecks + 1) * time.Minute)
-		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T023700")
+		k.want("nightly", "20000101T000000", "20000103T000300", "20000103T023400")
 		// Truncation is detected even if it happened while the host was down or not a voter.
 		newest = k.scheduler.Statuses()[0].File
 		k.votes.Store(false)
@@ -346,7 +356,7 @@ func TestSchedulerFailures(t *testing.T) {
 		},
 		"no quorum": {writes(func(context.Context, *testVoter, io.Writer) error {
 			return fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters can be reached from here")
-		}), healthy, "no quorum: 1 of 3", "20000102T030600"},
+		}), healthy, "no quorum: 1 of 3", "20000102T030100"},
 		"half a state": {writes(func(_ context.Context, k *testVoter, to io.Writer) error {
 			b := k.testFleet.state(t)
 			_, err := to.Write(b[:len(b)-50])
@@ -359,7 +369,7 @@ func TestSchedulerFailures(t *testing.T) {
 		"a server that is gone": {writes(func(ctx context.Context, _ *testVoter, _ io.Writer) error {
 			<-time.After(90*time.Minute + time.Second)
 			return fleet.Errorf(fleet.Unavailable, "gone")
-		}), healthy, "BackupOverdue: backup schedule nightly did not create a backup: the backup has been running for more than 1h0m0s; the latest backup is from", "20000102T034100"},
+		}), healthy, "BackupOverdue: backup schedule nightly did not create a backup: the backup has been running for more than 1h0m0s; the latest backup is from", "20000102T033100"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(k *testVoter) {
@@ -494,9 +504,9 @@ func TestReread(t *testing.T) {
 	defer dir.Close()
 	testcheck.NoError(t, dir.WriteFile("a", []byte("what"), 0o600))
 	sum := fleet.Sum([]byte("what"))
-	testcheck.NoError(t, verifyWrittenFile(dir, "a", sum[:]))
+	testcheck.NoError(t, ReadBack(dir.Open, "a", sum))
 	testcheck.NoError(t, dir.WriteFile("a", bytes.Repeat([]byte{0}, 4), 0o600))
-	if err := verifyWrittenFile(dir, "a", sum[:]); fleet.KindOf(err) != fleet.Corrupt {
+	if err := ReadBack(dir.Open, "a", sum); fleet.KindOf(err) != fleet.Corrupt {
 		t.Errorf("zeroed file: %v", err)
 	}
 }

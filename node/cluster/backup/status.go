@@ -56,9 +56,13 @@ func (s *Scheduler) Warnings() (ws []fleet.Warning) {
 		}
 
 		kind := warning.BackupFailed
-		if errors.As(status.Err, new(errLate)) {
+		switch {
+		case errors.As(status.Err, new(errLate)):
 			kind = warning.BackupOverdue
+		case errors.As(status.Err, new(errIncomplete)):
+			kind = warning.BackupIncomplete
 		}
+
 		newest := "this host has no backup"
 		if !status.Last.IsZero() {
 			newest = "the latest backup is from " + status.Last.UTC().Format(time.RFC3339)

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
@@ -31,6 +32,11 @@ import (
 // On failure, it removes the temporary file.
 func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, to []age.Recipient,
 	now time.Time) (file, error) {
+	mount, err := mountPoint(spec.Directory)
+	if err != nil {
+		return file{}, err
+	}
+
 	partial := "." + s.prefix(spec.Name) + "partial"
 	if err := dir.Remove(partial); err != nil && !errors.Is(err, fs.ErrNotExist) { // left over from a crash
 		return file{}, fmt.Errorf("remove an incomplete backup: %w", err)
@@ -46,12 +52,14 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	}
 
 	out := &output{ctx: ctx, to: f, sum: sha256.New(), checkSpace: checkSpace}
-	if err := s.fillAndClose(ctx, f, out, spec, to, now); err != nil {
+	lacks, err := s.writeContents(ctx, out, spec, to, now)
+	if err := syncAndClose(f, err); err != nil {
 		return file{}, errors.Join(err, dir.Remove(partial))
 	}
 
 	made := s.file(spec.Name, now, out.size)
-	if err := verifyAndRename(dir, partial, made.name, out.sum.Sum(nil)); err != nil {
+	sum := fleet.Digest(out.sum.Sum(nil))
+	if err := verifyAndRename(dir, partial, made.name, sum); err != nil {
 		return file{}, errors.Join(err, dir.Remove(partial))
 	}
 
@@ -59,13 +67,20 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) {
 		return made, fmt.Errorf("write a backup: %w", err)
 	}
+
+	s.keepReceipt(spec, receipt{
+		Schedule:  spec.Name,
+		Directory: destinationOf(spec).directory,
+		Mount:     mount,
+		File:      made.name,
+		SHA256:    sum.String(),
+		Lacks:     lacks,
+	})
 	return made, nil
 }
 
-// fillAndClose writes a backup to out, which wraps f, and syncs f. It closes f even after a failure.
-func (s *Scheduler) fillAndClose(ctx context.Context, f *os.File, out io.Writer, spec *fleet.BackupSchedule,
-	to []age.Recipient, now time.Time) error {
-	err := s.writeContents(ctx, out, spec, to, now)
+// syncAndClose finishes f, whose writing ended with err. It closes f even after a failure.
+func syncAndClose(f *os.File, err error) error {
 	if err == nil {
 		err = f.Sync()
 	}
@@ -82,8 +97,8 @@ func (s *Scheduler) fillAndClose(ctx context.Context, f *os.File, out io.Writer,
 }
 
 // verifyAndRename gives the file partial its final name, if its content has the given SHA-256 sum.
-func verifyAndRename(dir *os.Root, partial, final string, sum []byte) error {
-	if err := verifyWrittenFile(dir, partial, sum); err != nil {
+func verifyAndRename(dir *os.Root, partial, final string, sum fleet.Digest) error {
+	if err := ReadBack(dir.Open, partial, sum); err != nil {
 		return err
 	}
 	if err := dir.Rename(partial, final); err != nil {
@@ -92,44 +107,64 @@ func verifyAndRename(dir *os.Root, partial, final string, sum []byte) error {
 	return nil
 }
 
-// writeContents verifies the state and writes the backup's contents to out.
-func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient, now time.Time) error {
+// writeContents verifies the state and writes the backup's contents to out. lacks describes the
+// stored files that it had to leave out.
+func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient,
+	now time.Time) (lacks string, _ error) {
 	key, votes := s.cfg.Key()
 	if !votes {
-		return fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
+		return "", fleet.Errorf(fleet.Unavailable, "this host is no longer a voter")
 	}
 
 	w, err := NewWriter(out, s.cfg.Fleet, to...)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if spec.Audit {
 		w.Audit = func(each func([]byte) error) error { return s.readAuditTrail(ctx, each) }
 	}
+	if spec.Files {
+		w.Files = s.cfg.CopyFile
+	}
 
-	// Stream the snapshot into the backup. b is needed only for the signature and the check below.
+	// Stream the snapshot into the backup.
 	b := &Backup{Signature: identity.FileSignature{Fleet: s.cfg.Fleet, Operator: spec.Operator, Key: key.Public(), Made: now.Unix()}}
 	snapshot := func(to io.Writer) error { return s.cfg.State(ctx, to) }
 	err = pipe(snapshot, func(from io.Reader) (err error) {
-		b.FSM, err = w.State(s.cfg.Fleet, from)
+		buffered := bufio.NewReader(from)
+		if _, err := buffered.Peek(1); err != nil {
+			return noStateError{err}
+		}
+		b.FSM, err = w.State(s.cfg.Fleet, buffered)
 		return err
 	})
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	// A restore would reject a backup whose signer is not in its state.
 	if !b.SignerKnown() {
-		return fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
+		return "", fleet.Errorf(fleet.Unavailable, "this host is not a voter in the state being backed up")
 	}
 
 	if spec.Keys {
 		if err := s.writeHostParts(w); err != nil {
-			return err
+			return "", err
 		}
 	}
-	return w.Close(key, b.Signature)
+	if spec.Files {
+		if lacks, err = w.StoredFiles(ctx, b, s.cfg.Sets(b.State())); err != nil {
+			return "", err
+		}
+	}
+	return lacks, w.Close(key, b.Signature)
 }
+
+// noStateError means that the snapshot did not even start, as during a partition. Such an attempt
+// costs nothing, so it is repeated at every check.
+type noStateError struct{ error }
+
+func (e noStateError) Unwrap() error { return e.error }
 
 // readAuditTrail calls each for the lines of the audit trail, up to the current one.
 func (s *Scheduler) readAuditTrail(ctx context.Context, each func(line []byte) error) error {
@@ -177,22 +212,4 @@ func (o *output) Write(b []byte) (int, error) {
 	o.sum.Write(b[:n])
 	o.size += int64(n)
 	return n, err
-}
-
-// verifyWrittenFile compares a file with what was written.
-func verifyWrittenFile(dir *os.Root, name string, want []byte) error {
-	f, err := dir.Open(name)
-	if err != nil {
-		return fmt.Errorf("read back the backup: %w", err)
-	}
-
-	sum := sha256.New()
-	_, err = io.Copy(sum, f)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("read back the backup: %w", err)
-	}
-	if !bytes.Equal(sum.Sum(nil), want) {
-		return fleet.Errorf(fleet.Corrupt, "the backup differs when read back: the disk or file server of %s corrupts data", dir.Name())
-	}
-	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/bounded"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -23,6 +24,7 @@ import (
 // Writer writes a backup.
 type Writer struct {
 	Audit AuditSource // if set, State adds the audit trail
+	Files FileSource  // must be set before State if StoredFiles is called
 
 	encryptor io.WriteCloser // the age encryptor
 	out       *bufio.Writer
@@ -30,6 +32,7 @@ type Writer struct {
 	sum       hash.Hash
 	size      int64
 	parts     int
+	files     map[fleet.Digest]bool // the stored files that were written intact
 }
 
 // NewWriter starts a backup of a fleet, encrypted to the recipients.
@@ -45,7 +48,13 @@ func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer,
 func newWriter(encryptor io.WriteCloser, id fleet.ID) *Writer {
 	header := append([]byte(magic), baseVersion)
 	header = append(header, id...)
-	return &Writer{encryptor: encryptor, out: bufio.NewWriterSize(encryptor, 1<<16), header: header, sum: sha256.New()}
+	return &Writer{
+		encryptor: encryptor,
+		out:       bufio.NewWriterSize(encryptor, 1<<16),
+		header:    header,
+		sum:       sha256.New(),
+		files:     map[fleet.Digest]bool{},
+	}
 }
 
 func (w *Writer) write(b []byte) error {
@@ -85,9 +94,12 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	}
 
 	// The version byte follows the magic. It is as low as possible, for older releases.
-	if w.Audit != nil {
+	switch {
+	case w.Files != nil:
 		w.header[len(magic)] = version
-	} else if st.fsm.Store().Features() >= entry.RoleLevel {
+	case w.Audit != nil:
+		w.header[len(magic)] = auditVersion
+	case st.fsm.Store().Features() >= entry.RoleLevel:
 		w.header[len(magic)] = roleVersion
 	}
 
@@ -108,7 +120,12 @@ func (w *Writer) Part(name string, from io.Reader) error {
 	if !nameAllowed || !stateWritten || w.parts == maxParts {
 		return fmt.Errorf("a backup cannot have the part %q here", name)
 	}
-	return w.part(name, from)
+
+	// Read rejects a backup with a larger part.
+	if err := w.part(name, bounded.Reader(from, maxSmall)); err != nil {
+		return fmt.Errorf("part %s: %w", name, err)
+	}
+	return nil
 }
 
 func (w *Writer) part(name string, from io.Reader) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
 )
 
 // hostFiles are enough to re-create a host on another machine.
@@ -72,6 +75,29 @@ func (d *Dir) HostParts() (map[string][]byte, error) {
 			WithHint("run fleet doctor on this host")
 	}
 	return parts, nil
+}
+
+// KeysToBackUp returns those of parts that a backup of store needs, and fails if it could not be
+// restored with them. parts is from BackupParts, or empty.
+func KeysToBackUp(parts map[string][]byte, store *state.Store) (map[string][]byte, error) {
+	host, err := BackupHost(parts)
+	if host == nil || err != nil {
+		return parts, err
+	}
+	if store.Node(host.Node) == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "host %s is no longer in the fleet, so its keys cannot restore the backup", host.NodeName).
+			WithHint("run this on a voter; list them with: fleet quorum ls")
+	}
+
+	// Below this level, the backup may be restored by a release that requires voterFiles.
+	if store.Features() < entry.BackupKeysLevel {
+		return parts, nil
+	}
+	needed := maps.Clone(parts)
+	for _, name := range voterFiles {
+		delete(needed, hostPartPrefix+name)
+	}
+	return needed, nil
 }
 
 // checkHostParts returns an error if one of hostFiles is damaged.

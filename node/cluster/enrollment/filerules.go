@@ -110,6 +110,7 @@ var featureRules = []featureRule{
 
 	{pattern: `parameters\.sealed|associations/record`, check: checkNotBlank, outcome: fetchedAgain},
 	{pattern: `parameter-readers\.json`, check: validJSON, outcome: "this host no longer names the running programs that have old parameter values"},
+	{pattern: `backups\.json`, check: validJSON, outcome: "the voter verifies only the backups that it creates from then on"},
 	{pattern: `associations/(list|recording-policies)`, check: checkMsgpack, outcome: fetchedAgain},
 	{pattern: `associations/job-[0-9a-f]{32,64}`, check: checkDigestName, outcome: fetchedAgain},
 	{pattern: fetchedContentPath, check: checkNotZeroed, outcome: fetchedAgain},

@@ -25,6 +25,9 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 	if err := c.requireLevelIf(ctx, entry.BackupKeysLevel, entry.NeedsBackupKeysLevel, body); err != nil {
 		return nil, err
 	}
+	if err := c.requireLevelIf(ctx, entry.TrustLevel, entry.NeedsBackupFilesLevel, body); err != nil {
+		return nil, err
+	}
 
 	if req.Audit {
 		by, err := c.signer(proof)
@@ -82,7 +85,8 @@ func sameSchedule(known *fleet.BackupSchedule, req *entry.ScheduleBackupV1) bool
 		slices.Equal(known.Recipients, req.Recipients) &&
 		string(known.Owner) == req.Owner &&
 		known.Audit == req.Audit &&
-		known.Keys == req.Keys
+		known.Keys == req.Keys &&
+		known.Files == req.Files
 }
 
 // checkAuditBackup decides whether an operator may schedule backups with the audit trail. owner is

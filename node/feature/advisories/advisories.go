@@ -102,7 +102,7 @@ func (l *Library) load(ctx context.Context, store *state.Store, release advisory
 
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
-	from := l.files.From(store.Trust().VoterIDs())
+	from := l.files.From(store.Trust().VoterIDs()).For(fleet.AdvisoriesType)
 	file, err := from.Single(ctx, set.Manifest)
 	if err != nil {
 		return nil, err

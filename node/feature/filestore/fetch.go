@@ -46,11 +46,12 @@ func AskVoters[Req, Resp any](ctx context.Context, h Host, op rpc.Op[Req, Resp],
 type Fetcher struct {
 	store *Store
 	from  []fleet.NodeID // the hosts to ask, in order; the first is always this host
+	typ   string         // see For
 }
 
 // From returns a Fetcher that asks this host, and then the hosts of each list in random order.
 func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
-	f := &Fetcher{s, []fleet.NodeID{s.host.ID()}}
+	f := &Fetcher{store: s, from: []fleet.NodeID{s.host.ID()}}
 	for _, list := range lists {
 		for _, i := range rand.Perm(len(list)) {
 			if !slices.Contains(f.from, list[i]) {
@@ -58,6 +59,13 @@ func (s *Store) From(lists ...[]fleet.NodeID) *Fetcher {
 			}
 		}
 	}
+	return f
+}
+
+// For sets the type of the definition that names the files, which selects the advice for a lost
+// one. The default is a snapshot.
+func (f *Fetcher) For(typ string) *Fetcher {
+	f.typ = typ
 	return f
 }
 
@@ -92,8 +100,7 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 	if len(failures) > 0 {
 		return f.unavailableError(failures)
 	}
-	return fleet.Errorf(fleet.NotFound,
-		"the file is missing or damaged on every store host; import the bundle that carried it again, or a new one with --full")
+	return fleet.Errorf(fleet.NotFound, "the file is missing or damaged on every store host; %s", StoreAgain(f.typ))
 }
 
 // preferHost moves f.from[i] to second place, right after this host.

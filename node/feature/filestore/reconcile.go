@@ -143,7 +143,7 @@ func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (f
 
 		// The marker records for later sweeps that the set was defined. Fetch even if writing it fails.
 		markErr := r.writeMarker(set.Manifest, fmt.Sprint(all.Epoch))
-		sources := r.From(set.Stores, set.Former, r.formerStores())
+		sources := r.From(set.Stores, set.Former, r.formerStores()).For(set.Type)
 		completeErr := r.fetchMissing(ctx, set.Manifest, sources, has)
 		if err := cmp.Or(markErr, completeErr); err != nil && failure == nil {
 			failure = fmt.Errorf("%s: %w", set.Name, err)

@@ -3,25 +3,16 @@
 package backups
 
 import (
-	"bytes"
-	"context"
-	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"filippo.io/age"
 
-	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
@@ -91,6 +82,11 @@ type Info struct {
 	AuditTrail   bool   `json:"AuditTrail,omitempty"`
 	AuditProblem string `json:"AuditProblem,omitempty"` // only from Create: why the trail is incomplete
 
+	// These name the definitions whose stored files the backup has and lacks, such as "package shop:2".
+	FilesIncluded    []string `json:"FilesIncluded,omitempty"`
+	FilesNotIncluded []string `json:"FilesNotIncluded,omitempty"`
+	FilesProblem     string   `json:"FilesProblem,omitempty"` // only from Create: why requested files are missing
+
 	// NeedsNewerRelease is set if the fleet runs a newer release than this client. The file
 	// is complete, but KnownKey and the counts cover only what this release can read.
 	NeedsNewerRelease bool `json:"NeedsNewerRelease,omitempty"`
@@ -126,6 +122,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 		NeedsNewerRelease: b.FSM.IsEnvelope(),
 	}
 	info.countDefinitions(s)
+	info.listFiles(b)
 
 	host, err := enrollment.BackupHost(b.Parts)
 	if err != nil {
@@ -170,100 +167,4 @@ func (info *Info) countDefinitions(s *state.Store) {
 	info.Baselines = count("Baseline")
 	info.Rules = count(definition.RuleType)
 	info.RecordingPolicies = count(fleet.RecordingPolicyType)
-}
-
-// Extras selects the optional contents of a backup.
-type Extras struct {
-	Keys  map[string][]byte // a voter's private keys, from enrollment.Kept
-	Audit bool
-}
-
-// Create writes the fleet's state to a new file, signed with cred and encrypted to
-// recipients.
-func Create(ctx context.Context, api *client.Client, cred identity.Credential, path string, extras Extras,
-	recipients []age.Recipient, now time.Time) (*Info, error) {
-	state, err := api.State(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	var audit backup.AuditSource
-	trail := new(fleet.ListAuditResult)
-	if extras.Audit {
-		audit = func(each func([]byte) error) (err error) {
-			trail, err = api.ListAudit(ctx, fleet.ListAuditRequest{}, each)
-			return err
-		}
-	}
-
-	b, err := write(path, cred, state, extras.Keys, audit, recipients, now)
-	if err := errors.Join(err, state.Close()); err != nil {
-		return nil, err
-	}
-
-	info, err := Describe(path, b)
-	if err != nil {
-		return nil, err
-	}
-	if trail.MissingLines+trail.Damaged > 0 {
-		info.AuditProblem = "lines are missing or damaged on " + trail.Voter
-	}
-	return info, nil
-}
-
-// write creates a backup atomically: once path exists, the file is complete and synced to disk.
-func write(path string, cred identity.Credential, state io.Reader, keys map[string][]byte, audit backup.AuditSource,
-	recipients []age.Recipient, now time.Time) (_ *backup.Backup, err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.partial") // 0600
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-
-	b := &backup.Backup{
-		Parts:    keys,
-		HasAudit: audit != nil,
-		Signature: identity.FileSignature{
-			Fleet:    cred.Fleet,
-			Operator: cred.Operator,
-			Key:      cred.Key.Public(),
-			Made:     now.Unix(),
-		},
-	}
-	err = writeContents(f, b, cred, state, audit, recipients)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, fmt.Errorf("write the backup: %w", err)
-	}
-	if err := agekeys.RenameNoReplace(f.Name(), path); err != nil {
-		return b, fmt.Errorf("write the backup: %w", err)
-	}
-	return b, nil
-}
-
-// writeContents encrypts the state and the parts of b to f, and signs them. It sets b.FSM.
-func writeContents(f *os.File, b *backup.Backup, cred identity.Credential, state io.Reader, audit backup.AuditSource,
-	recipients []age.Recipient) error {
-	w, err := backup.NewWriter(f, cred.Fleet, recipients...)
-	if err != nil {
-		return err
-	}
-	w.Audit = audit
-
-	b.FSM, err = w.State(cred.Fleet, state)
-	if err != nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(b.Parts)) {
-		if err := w.Part(name, bytes.NewReader(b.Parts[name])); err != nil {
-			return err
-		}
-	}
-	return w.Close(cred.Key, b.Signature)
 }

@@ -93,6 +93,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 			Recipients: old.Recipients,
 			Audit:      old.Audit,
 			Keys:       old.Keys,
+			Files:      old.Files,
 		}
 	}
 	req.Name = name
