@@ -40,7 +40,8 @@ a passphrase, and read back before it gets its name.
 
 Private keys are excluded unless you pass --with-keys, which adds this voter's host key
 so that you can restore it on an empty machine. Anyone who can decrypt such a backup
-can impersonate that host.
+can impersonate that host. If the voters are older than 0.5.0, the backup also has the
+keys that this voter votes with.
 
 A recipient is an age public key (see "fleet backup keygen"); its private key is not
 needed to create backups. Without one, you are prompted for a passphrase, or it is
