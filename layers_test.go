@@ -191,29 +191,13 @@ func read(root string) (tree, error) {
 	return parse(files)
 }
 
-// code calls f for each production file. It skips mutation test files, which checkPlanted
-// keeps out of normal builds.
+// code calls f for each production file.
 func (t tree) code(f func(*source)) {
 	for _, s := range t {
-		if !s.test && !s.planted() {
+		if !s.test {
 			f(s)
 		}
 	}
-}
-
-// planted reports whether the file holds a deliberate bug for a mutation test.
-func (s *source) planted() bool { return strings.HasSuffix(s.path, "_planted.go") }
-
-// constraint is a file's build constraint, or "".
-func (s *source) constraint() string {
-	for _, g := range s.file.Comments {
-		for _, c := range g.List {
-			if rest, ok := strings.CutPrefix(c.Text, "//go:build "); ok && c.Pos() < s.file.Package {
-				return rest
-			}
-		}
-	}
-	return ""
 }
 
 // uses calls f for each pkg.Name in the file where pkg is an import. It skips local
@@ -510,22 +494,6 @@ var rules = []rule{
 		good: []example{{"a noun", in("node/peer/rpc/rpc.go", ""), ""}},
 	},
 	{
-		name:  "planted bugs are in no normal build",
-		check: checkPlanted,
-		bad: []example{
-			{"no tag", in("node/peer/rpc/calls_planted.go", ""), "needs one tag planted_"},
-			{"another tag", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build linux\n\npackage rpc"}, "needs one tag planted_"},
-			{"where the tag is not", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build !planted_x\n\npackage rpc"}, "needs one tag planted_"},
-			{"or another", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build planted_x || linux\n\npackage rpc"}, "needs one tag planted_"},
-			{"without a twin", map[string]string{"node/peer/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc"}, "calls.go is not built where planted_x is not"},
-			{"under another name", map[string]string{"node/peer/rpc/calls.go": "//go:build planted_x\n\npackage rpc"}, "is not named _planted.go"},
-		},
-		good: []example{{"twins", map[string]string{
-			"node/peer/rpc/calls_planted.go": "//go:build planted_x\n\npackage rpc",
-			"node/peer/rpc/calls.go":         "//go:build !planted_x\n\npackage rpc",
-		}, ""}},
-	},
-	{
 		name:  "no sleeping",
 		check: checkSleep,
 		bad: []example{
@@ -817,30 +785,6 @@ var (
 	}
 	impureContext = []string{"WithTimeout", "WithTimeoutCause", "WithDeadline", "WithDeadlineCause"}
 )
-
-// checkPlanted reports mutation test files (scripts/planted.sh) that build without their tag,
-// or that these rules would not recognize.
-func checkPlanted(t tree) (findings []string) {
-	constraints := map[string]string{}
-	for _, s := range t {
-		constraints[s.path] = s.constraint()
-	}
-	for _, s := range t {
-		tag := constraints[s.path]
-		name, ok := strings.CutPrefix(tag, "planted_")
-		one := ok && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789") == ""
-		twin := strings.TrimSuffix(s.path, "_planted.go") + ".go"
-		switch {
-		case s.planted() && !one:
-			findings = append(findings, s.path+": needs one tag planted_NAME and nothing else")
-		case s.planted() && constraints[twin] != "!"+tag:
-			findings = append(findings, fmt.Sprintf("%s: %s is not built where %s is not", s.path, twin, tag))
-		case ok && !s.planted():
-			findings = append(findings, s.path+": has the tag of a planted bug and is not named _planted.go")
-		}
-	}
-	return findings
-}
 
 func checkReplicated(t tree) (findings []string) {
 	t.code(func(s *source) {

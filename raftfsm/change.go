@@ -89,7 +89,7 @@ func (s *step) applyChange(change *entry.ChangeV1) error {
 	// Each signed request has a nonce, which is stored when it is applied. If that of the first part is
 	// known, the change is a retry, and succeeds even if the basis has changed since. Its parts are
 	// verified, but write nothing.
-	isRetry := s.usedBy(proof) != nil
+	isRetry := s.Nonce(proof.Key, proof.Nonce) != nil
 	if !isRetry {
 		if err := s.checkBasis(change.Basis); err != nil {
 			return err

@@ -36,8 +36,8 @@ func TestReplicatedCodeIsPure(t *testing.T) {
 		names, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		testcheck.NoError(t, err)
 		for _, name := range names {
-			if strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, "_planted.go") {
-				continue // normal builds exclude mutation test files; see layers_test.go
+			if strings.HasSuffix(name, "_test.go") {
+				continue
 			}
 			files++
 			src, err := os.ReadFile(name)

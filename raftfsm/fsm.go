@@ -281,7 +281,7 @@ const pruneLimit = 1024
 // setTime sets the step's time, and prunes expired nonces and leases. Time never runs
 // backward: an earlier stamp is raised to the last one.
 func (s *step) setTime(stamp int64) {
-	s.stamp = max(stampOf(stamp), s.LastStamp())
+	s.stamp = max(stamp, s.LastStamp())
 	s.PruneNonces(s.stamp, pruneLimit)
 	s.pruneLeases()
 }

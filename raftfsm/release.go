@@ -49,7 +49,7 @@ func applyRelease(s *step, e *entry.Release) (any, error) {
 		return nil, err
 	}
 
-	concurrency := concurrencySlots(c)
+	concurrency, _ := c.Limits()
 	last := e.Indexes[len(e.Indexes)-1] // e.Check requires a sorted list that is not empty
 	switch {
 	case !c.Open():

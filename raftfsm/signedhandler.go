@@ -39,7 +39,7 @@ func signedHandler[B authority](do func(*step, B, *fleet.Operator) (object strin
 		}
 
 		// A retry stores no nonce, so it is answered even if the key has reached its limit.
-		if used := s.usedBy(p); used != nil {
+		if used := s.Nonce(p.Key, p.Nonce); used != nil {
 			if used.Kind != kind || used.Body != p.Body {
 				return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeNonceReused,
 					"the nonce of this request was used for another request")

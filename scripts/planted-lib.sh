@@ -1,23 +1,73 @@
 # shellcheck shell=bash
 # What planted.sh and planted-year.sh share. Source it in the repository's root.
+#
+# A bug is a text file that describes edits of one Go file. They reach the compiler through go's
+# -overlay flag, so the tree is never changed.
+#
+#   bug:  what is wrong
+#   test: the package and the name of the test that must fail (only for planted.sh)
+#   file: the file to edit
+#
+#   - text that occurs exactly once in the file
+#   + what replaces it
+#
+# Either side can have several lines, and an empty line separates edits. The text is literal,
+# so the lines after the first of a "-" side need the tabs that they have in the file.
 
 GO=${GO:-go}
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# compile PACKAGE [FLAG...] compiles one package, and links nothing. -gcflags turns off
-# optimization for that package alone, so its dependencies come from the build cache.
-compile() {
-	local package=$1
-	shift
-	GOGC=${GOGC:-400} "$GO" build -trimpath -gcflags='-N -l' "$@" "$package"
+overlay=$work/overlay.json
+
+# field BUG NAME prints the value of one of a bug's "NAME:" lines.
+field() {
+	sed -n "s/^$2: *//p" "$1"
 }
 
-# write_overlay OVERLAY FILE REPLACEMENT writes a file for go's -overlay flag.
-# An empty REPLACEMENT hides FILE from the build.
-write_overlay() {
-	printf '{"Replace": {"%s": "%s"}}\n' "$2" "$3" >"$1"
+# plant BUG writes $overlay, which replaces the bug's file with an edited copy.
+plant() {
+	local file source line old="" new="" edits=0
+	file=$(field "$1" file)
+	source=$(cat "$file") || return 1
+
+	while IFS= read -r line; do
+		case $line in
+		"- "*) old+=${old:+$'\n'}${line:2} ;;
+		"+ "*) new+=${new:+$'\n'}${line:2} ;;
+		"")
+			[ -n "$old" ] || continue
+			if [[ $source != *"$old"* || $source == *"$old"*"$old"* ]]; then
+				echo "$file must contain this exactly once: $old"
+				return 1
+			fi
+			source=${source/"$old"/"$new"}
+			old="" new="" edits=$((edits + 1))
+			;;
+		esac
+	done < <(cat "$1" && printf '\n\n') # an empty line ends the last edit too
+
+	if [ $edits -eq 0 ]; then
+		echo "$1 has no edit"
+		return 1
+	fi
+	printf '%s\n' "$source" >"$work/planted.go"
+	printf '{"Replace": {"%s": "%s"}}\n' "$file" "$work/planted.go" >"$overlay"
+}
+
+# check_bug BUG PACKAGE TEST fails with a message if the mutation test could not run as intended.
+check_bug() {
+	local bug=$1 package=$2 test=$3
+	local bug_package
+	bug_package=./$(dirname "$(field "$bug" file)")
+
+	# This links nothing. -gcflags turns off optimization for one package alone, so its dependencies
+	# come from the build cache.
+	plant "$bug" || return 1
+	GOGC=${GOGC:-400} "$GO" build -trimpath -gcflags='-N -l' -overlay "$overlay" "$bug_package" || return 1
+
+	check_test "$package" "$test" "$bug_package"
 }
 
 # tests_contain PACKAGE TEXT succeeds if a test file of the package contains the text.
@@ -62,11 +112,20 @@ check_test() {
 	fi
 }
 
-# selected NAME [ARGUMENT...] succeeds if the script's arguments name the bug, or if there are none.
-selected() {
-	local name=$1
+# select_bugs DIRECTORY [NAME...] sets the array "bugs" to the files of the named bugs, or of all.
+select_bugs() {
+	local directory=$1 name
 	shift
-	[ $# -eq 0 ] || [[ " $* " == *" $name "* ]]
+
+	bugs=()
+	[ $# -gt 0 ] || bugs=("$directory"/*.txt)
+	for name; do
+		if [ ! -f "$directory/$name.txt" ]; then
+			echo "$directory has no bug $name" >&2
+			exit 64
+		fi
+		bugs+=("$directory/$name.txt")
+	done
 }
 
 # report NAME COMMAND... runs a check of one bug, and prints its output only if it fails.

@@ -34,12 +34,11 @@ func (r *resolver) templateText(text string) (string, error) {
 		if !ok {
 			return ref // not a parameter, but it may be a template action such as {{ end }}
 		}
-		return "{{" + templateConstant(asText(value)) + "}}"
+		return "{{" + inertConstant(asText(value)) + "}}"
 	}), nil
 }
 
 // inertConstant returns a string constant without any character that means something to a template.
-// It implements templateConstant, which a mutation test replaces.
 //
 // Ordinary quoting is not enough, because a reference can be inside a comment or a string of the
 // template, which the value could then end. Secret placeholders stay readable, so that SecretsOf

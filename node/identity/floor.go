@@ -47,7 +47,7 @@ func (f TrustFloor) Above(other TrustFloor) bool {
 // Check returns an error of kind Unauthenticated unless t is the trust.json that f names, or a
 // legitimate successor.
 func (f TrustFloor) Check(t *Trust) error {
-	if belowFloor(f, t) {
+	if f.Above(t.Floor()) {
 		return fleet.Errorf(fleet.Unauthenticated, "trust.json %s is older than the trust floor %s", t.Floor(), f)
 	}
 
@@ -65,7 +65,7 @@ func (f TrustFloor) Check(t *Trust) error {
 	// Voters can replace the root key. Those of an older trust.json must no longer be able to.
 	for i := firstChange; i < t.Succession.Changes(); i++ {
 		base := t.Succession.bases[i]
-		if t.Succession.history.Changes[i].byVoters() && belowFloor(f, base) {
+		if t.Succession.history.Changes[i].byVoters() && f.Above(base.Floor()) {
 			return fleet.Errorf(fleet.Unauthenticated,
 				"the root key was replaced by the voters of trust.json %s, which is older than the trust floor %s", base.Floor(), f)
 		}

@@ -55,7 +55,7 @@ var table = map[Proto]rule{
 	},
 	Raft: {
 		servers: []fleet.Role{fleet.RoleQuorum},
-		clients: raftClients,
+		clients: []fleet.Role{fleet.RoleQuorum},
 		byID:    true,
 	},
 	Gossip: {

@@ -76,7 +76,7 @@ func (g *guard) do(what string, op func() error) error {
 		stopWatchdog := g.startWatchdog(what)
 		defer stopWatchdog()
 	}
-	err := storeResult(op())
+	err := op()
 	if err == nil || isNotFound(err) {
 		return err
 	}

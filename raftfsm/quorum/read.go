@@ -34,6 +34,9 @@ func (q *Quorum) ReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
+// confirm verifies with a majority of voters that this host is still the leader.
+func (q *Quorum) confirm() error { return q.wait(q.raft.VerifyLeader) }
+
 // verify confirms that this host is still the ready leader in the same term, and returns the
 // applied index. No further wait is needed: this leader has applied everything that it
 // acknowledged, and earlier leaders' entries precede the term's barrier.

@@ -83,9 +83,8 @@ func openStores(dir string, self fleet.NodeID, log *slog.Logger) (*stores, error
 	if err := checkClosed(path); err != nil {
 		return nil, err
 	}
-	if emptyIsNew(path) { // never true, except in a mutation test
-		return openFiles(dir, log)
-	}
+
+	// bbolt would take an empty file for a new store, which would silently lose acknowledged entries.
 	if err := checkBolt(path); err != nil {
 		return nil, errCorruptStore(dir, "%w", err)
 	}

@@ -270,7 +270,7 @@ func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, e
 			out = append(out, n.ID)
 		}
 	}
-	return inOrder(out), nil
+	return out, nil
 }
 
 // predicateOf returns a function that reports whether a selector matches a node. An unknown node ID

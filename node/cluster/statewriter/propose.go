@@ -105,6 +105,12 @@ func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer,
 	return c.commitWithFailpoints(ctx, body, log)
 }
 
+// commit appends an entry to the log, waits until it is committed, and returns the state
+// machine's result. All proposals in this package go through it.
+func (c *Control) commit(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
+	return c.cfg.Quorum.ProposeIf(ctx, log, c.finalCheck(ctx, body))
+}
+
 // commitWithFailpoints is like commit, but calls the test hook before and after.
 func (c *Control) commitWithFailpoints(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
 	command, at := pointsOf(body)

@@ -284,7 +284,7 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 	if n == nil {
 		return none, fleet.Errorf(fleet.Denied, "node %s is not enrolled", node)
 	}
-	if err := vouched(r, n.Key); err != nil {
+	if err := r.Verify(n.Key); err != nil { // a relay may have modified the result
 		return none, err
 	}
 

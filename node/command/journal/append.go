@@ -42,7 +42,7 @@ func (j *Journal) appendLocked(r record) error {
 	}
 	j.size += int64(len(frame))
 	if durableKinds[r.Kind] || j.size-j.synced > syncAbove {
-		if err := j.syncLocked(); err != nil {
+		if err := j.hooks.Sync(j.f); err != nil {
 			return j.failLocked(err)
 		}
 		j.synced = j.size

@@ -94,7 +94,7 @@ func chooseCourse(e *journal.Entry, t *ticket.Ticket, idempotent bool, now time.
 		return courseInterrupt
 	case !known, now.Before(time.Unix(0, t.NotBefore).Add(-Skew)):
 		return courseWait
-	case inTime(now, latestStart(e, t)):
+	case now.UnixNano() <= latestStart(e, t):
 		return courseRun
 	case started:
 		return courseInterrupt

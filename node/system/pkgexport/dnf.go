@@ -73,7 +73,7 @@ func (x *Export) repoFile(s *exportspec.Sources, localKeys []string) (text strin
 		settings := map[string]string{}
 		maps.Copy(settings, repo.Settings)
 		credentials := pkgtool.Section(x.own.dnf, repo.ID, accessSettings)
-		if len(credentials) > 0 && x.sendsCredentials(repo, s) {
+		if len(credentials) > 0 && x.own.mayUseCredentials(repo, s.Variables) {
 			maps.Copy(settings, credentials)
 			remoteKeys = x.withoutForeignKeys(repo.ID, remoteKeys, s)
 		}

@@ -144,7 +144,7 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 //   - after Spec.DrainLimit in total
 //   - lastOutput after a cancellation or the child's deadline, if one occurs during the wait
 func (p *Process) awaitOutput(ctx context.Context, deadline <-chan time.Time) {
-	idle := patienceOf(p.spec)
+	idle := p.spec.Drain
 	limit := max(idle, p.spec.DrainLimit)
 	canceled := ctx.Done()
 	extendable := limit > idle

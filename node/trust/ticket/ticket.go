@@ -324,7 +324,10 @@ func (s *Signed) Verify(t *identity.Trust) (*Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
-	if need := needed(t); valid < need {
+
+	// ThresholdFor guards against an unvalidated Trust, in which k = 0 would accept an unsigned ticket.
+	need := max(t.K, identity.ThresholdFor(len(t.Voters)))
+	if valid < need {
 		return nil, fleet.Errorf(fleet.Denied, "ticket refused: %d of %d needed voters signed it (trust version %d)",
 			valid, need, t.Version)
 	}
