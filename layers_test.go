@@ -249,6 +249,13 @@ func in(name, body string) map[string]string {
 	return map[string]string{name: "// Package " + pkg + " is an example.\npackage " + pkg + "\n\n" + body}
 }
 
+// linked makes a tree whose binary links one file.
+func linked(body string) map[string]string {
+	files := in("node/peer/rpc/rpc.go", body)
+	files["main.go"] = `package main; import _ "fleet/node/peer/rpc"`
+	return files
+}
+
 var rules = []rule{
 	{
 		name:  "nothing is cut silently or removed across a mount",
@@ -492,6 +499,21 @@ var rules = []rule{
 			{"name", map[string]string{"node/peer/rpc/rpc.go": "package helpers"}, "helpers"},
 		},
 		good: []example{{"a noun", in("node/peer/rpc/rpc.go", ""), ""}},
+	},
+	{
+		name:  "the binary does not know about tests",
+		check: checkTestDetection,
+		bad: []example{
+			{"testing", linked(`import "testing"; var quick = testing.Testing()`), `main.go links node/peer/rpc, which imports "testing"`},
+			{"name of the binary", linked(`import ("os"; "strings"); var quick = strings.HasSuffix(os.Args[0], ".test")`), `".test"`},
+			{"argument", linked(`import ("os"; "strings"); var quick = strings.HasPrefix(os.Args[1], "-test.")`), `"-test."`},
+			{"flag", linked(`import "flag"; var quick = flag.Lookup("test.v") != nil`), `"test.v"`},
+			{"signature cache", linked(`import "fleet/node/lib/signature"; var _ = signature.CacheAll()`), "signature.CacheAll"},
+		},
+		good: []example{
+			{"a package for tests", in("node/peer/rpc/rpctest/rpctest.go", `import _ "testing"`), ""},
+			{"another kind of test", linked(`const action = "notifications.test"`), ""},
+		},
 	},
 	{
 		name:  "no sleeping",
@@ -1037,6 +1059,40 @@ func checkNames(t tree) (findings []string) {
 				findings = append(findings, s.dir+": a package called "+name+" says nothing: a helper lives with its user")
 			}
 		}
+	})
+	return findings
+}
+
+// testBinaryMark matches a literal with the suffix of a test binary, or with one of its flags.
+var testBinaryMark = regexp.MustCompile(`^.(\.test(\.exe)?|-+test\.\w*|test\.(v|run|bench|short|timeout)).$`)
+
+// checkTestDetection reports code in the binary that could act differently under test, so that the
+// tests would not cover what users run. A test that needs a cheaper path must ask for it.
+func checkTestDetection(t tree) (findings []string) {
+	imports := t.importGraph()
+	t.code(func(s *source) {
+		add := func(n ast.Node, what string) {
+			isThisPackage := func(dir string) bool { return dir == s.dir }
+			if imports.chain(".", isThisPackage) != nil {
+				findings = append(findings, s.at(n)+": main.go links "+s.dir+", which "+what)
+			}
+		}
+
+		for _, spec := range s.file.Imports {
+			if spec.Path.Value == `"testing"` || strings.HasPrefix(spec.Path.Value, `"testing/`) {
+				add(spec, "imports "+spec.Path.Value)
+			}
+		}
+		for n := range ast.Preorder(s.file) {
+			if literal, ok := n.(*ast.BasicLit); ok && testBinaryMark.MatchString(literal.Value) {
+				add(n, "looks for a test binary with "+literal.Value)
+			}
+		}
+		s.uses(func(n ast.Node, p, name string) {
+			if p == module+"/node/lib/signature" && name == "CacheAll" {
+				add(n, "calls signature.CacheAll")
+			}
+		})
 	})
 	return findings
 }

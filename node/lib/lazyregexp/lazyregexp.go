@@ -3,33 +3,34 @@
 package lazyregexp
 
 import (
-	"os"
 	"regexp"
-	"strings"
+	"slices"
 	"sync"
 )
 
 // Regexp returns the compiled expression. Its methods are shorthands.
 type Regexp func() *regexp.Regexp
 
-// New is a deferred [regexp.MustCompile]. A test binary compiles at once, so that any
-// test of a package finds an invalid expression.
+var (
+	declaredMu sync.Mutex
+	declared   []string // the arguments of New
+)
+
+// New is a deferred [regexp.MustCompile], for package-level variables.
 func New(expression string) Regexp {
-	r := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
-	if runsTests() {
-		r()
-	}
-	return r
+	declaredMu.Lock()
+	defer declaredMu.Unlock()
+	declared = append(declared, expression)
+
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 }
 
-// runsTests reports whether "go test" started this process. It is false for a test binary that
-// acts as a keeper or another child process, of which the tests start thousands.
-func runsTests() bool {
-	if len(os.Args) < 2 {
-		return false
-	}
-	isTestBinary := strings.HasSuffix(strings.TrimSuffix(os.Args[0], ".exe"), ".test")
-	return isTestBinary && strings.HasPrefix(os.Args[1], "-test.")
+// Declared returns the expressions of all linked packages. An invalid one would panic only at its
+// first use, so a test of node/cli compiles them all.
+func Declared() []string {
+	declaredMu.Lock()
+	defer declaredMu.Unlock()
+	return slices.Clone(declared)
 }
 
 // Match calls [regexp.Regexp.Match].

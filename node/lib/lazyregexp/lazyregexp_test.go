@@ -1,28 +1,23 @@
 package lazyregexp
 
 import (
-	"os"
-	"strings"
+	"slices"
 	"testing"
 )
 
-func TestOnlyTestBinariesCompileImmediately(t *testing.T) {
-	defer func(args []string) { os.Args = args }(os.Args)
-	for command, want := range map[string]bool{
-		"fleet":              false,
-		"fleet -test.v":      false,
-		"x.test keep":        false,
-		"x.test -test.v":     true,
-		"x.test.exe -test.v": true,
-	} {
-		t.Run(command, func(t *testing.T) {
-			defer func() {
-				if got := recover() != nil; got != want {
-					t.Errorf("panicked %t, want %t", got, want)
-				}
-			}()
-			os.Args = strings.Fields(command)
-			New("(")
-		})
+// New compiles nothing, so an invalid expression panics at its first use. Declared lists it before that.
+func TestInvalidExpressionIsDeclaredButNotCompiled(t *testing.T) {
+	const invalid = "("
+
+	r := New(invalid)
+
+	if got := Declared(); !slices.Contains(got, invalid) {
+		t.Errorf("Declared returned %q, want it to contain %q", got, invalid)
 	}
+	defer func() {
+		if recover() == nil {
+			t.Errorf("the first use of %q returned, want a panic", invalid)
+		}
+	}()
+	r.MatchString("")
 }

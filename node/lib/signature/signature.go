@@ -9,13 +9,19 @@ import (
 	"sync/atomic"
 )
 
-// CacheAll makes Verify behave as VerifyCached. Only tests set it: their fleets run in one
-// process, where every host would repeat the same checks.
-var CacheAll bool
+// cacheRequests counts the calls of CacheAll that have not been stopped.
+var cacheRequests atomic.Int32
+
+// CacheAll makes Verify behave as VerifyCached until stop is called. It is for a simulation, whose
+// hosts share a process and would all repeat the same checks. The binary never calls it.
+func CacheAll() (stop func()) {
+	cacheRequests.Add(1)
+	return func() { cacheRequests.Add(-1) }
+}
 
 // Verify reports whether a signature of a message is valid.
 func Verify(key [ed25519.PublicKeySize]byte, message, signature []byte) bool {
-	if CacheAll {
+	if cacheRequests.Load() > 0 {
 		return VerifyCached(key, message, signature)
 	}
 	return verify(key, message, signature)

@@ -35,3 +35,30 @@ func TestOnlyExactMatchesAreValid(t *testing.T) {
 		})
 	}
 }
+
+// Verify checks a signature every time, except while a caller has asked for the cache.
+func TestVerifyCachesOnlyOnRequest(t *testing.T) {
+	private := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	key := [ed25519.PublicKeySize]byte(private.Public().(ed25519.PublicKey))
+	message := []byte("cached")
+	signature := ed25519.Sign(private, message)
+	VerifyCached(key, message, signature)
+
+	wantChecks := func(when string, want uint64) {
+		t.Helper()
+		before := Verifications()
+		Verify(key, message, signature)
+		if got := Verifications() - before; got != want {
+			t.Errorf("%s: Verify made %d checks, want %d", when, got, want)
+		}
+	}
+
+	wantChecks("by default", 1)
+
+	stopFirst, stopSecond := CacheAll(), CacheAll()
+	stopFirst()
+	wantChecks("while one of two requests remains", 0)
+
+	stopSecond()
+	wantChecks("after both have stopped", 1)
+}

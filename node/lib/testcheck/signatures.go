@@ -1,16 +1,14 @@
 package testcheck
 
 import (
-	"os"
-	"slices"
-	"strings"
+	"testing"
 
 	"fleet/node/lib/signature"
 )
 
-// Tests verify each signature once per process. Benchmarks pay for every check, as real hosts do.
-func init() {
-	// Flags are not parsed yet.
-	benchmarking := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.bench") })
-	signature.CacheAll = !benchmarking
+// CacheSignatures makes the whole process verify each valid signature only once, until the test
+// ends. It is for tests in which many hosts or replicas check the same signatures. A benchmark
+// should pay for every check, as real hosts do.
+func CacheSignatures(t *testing.T) {
+	t.Cleanup(signature.CacheAll())
 }
