@@ -84,6 +84,7 @@ func newSimulation(t *testing.T, voters, agents int) *simulation {
 // newSimulationWith is like newSimulation, with options.
 func newSimulationWith(t *testing.T, voters, agents int, o simulationOptions) *simulation {
 	t.Helper()
+	testcheck.CacheSignatures(t)
 	b := &simulation{
 		t: t, net: memnet.New(1), dir: t.TempDir(), hosts: map[string]*memnet.Host{}, nodes: map[string]*Node{}, runs: map[string]int{},
 		active: map[fleet.CommandID]int{}, peak: map[fleet.CommandID]int{}, fails: map[string]bool{}, last: map[string]time.Time{},
