@@ -89,7 +89,7 @@ linters:
       # Adapters for the loggers of libraries.
       - path: (hclog|logging)\.go
         linters: [sloglint]
-      - path: _test\.go
+      - path: _test\.go|node/sim/
         linters: [bodyclose, errcheck, errorlint, noctx, sloglint]
       # The lab is test code, and clean.sh kills the processes that it starts.
       - path: scripts/lab/

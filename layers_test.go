@@ -51,7 +51,7 @@ var groups = []group{
 	{"operator", []string{"node/operator/"}},
 	{"agent", []string{"node", "node/agent/", "node/devfleet"}},
 	{"front end", []string{"node/cli/", "node/console", "node/gateway/", "node/inbound", "."}},
-	{"test tools", []string{"scripts/"}},
+	{"test tools", []string{"scripts/", "node/sim", "node/systemtest/"}},
 }
 
 var (
@@ -102,7 +102,7 @@ type source struct {
 	path string // relative to the module's root, with slashes
 	dir  string // "." for the root
 	file *ast.File
-	test bool // name ends in _test.go
+	test bool // name ends in _test.go, or it belongs to the simulation
 
 	fset    *token.FileSet
 	imports map[string]string // name in this file -> import path
@@ -124,8 +124,10 @@ func parse(files map[string]string) (tree, error) {
 		if err != nil {
 			return nil, err
 		}
+		// The simulation sleeps and removes files as tests do. Its layer keeps it out of the product.
+		isTest := strings.HasSuffix(name, "_test.go") || path.Dir(name) == "node/sim"
 		s := &source{
-			path: name, dir: path.Dir(name), file: f, test: strings.HasSuffix(name, "_test.go"),
+			path: name, dir: path.Dir(name), file: f, test: isTest,
 			fset: fset, imports: map[string]string{},
 		}
 		for _, spec := range f.Imports {
@@ -274,6 +276,7 @@ var rules = []rule{
 			{"up", in("node/lib/wire/wire.go", `import _ "fleet/node/identity"`), "group lib imports node/identity of group trust"},
 			{"a part imports the node", in("node/cluster/statewriter/statewriter.go", `import _ "fleet/node"`), "imports node of group agent"},
 			{"the library imports a front end", in("node/operator/run/run.go", `import _ "fleet/node/cli"`), "of group front end"},
+			{"the product imports the simulation", in("node/cli/cli.go", `import _ "fleet/node/sim"`), "of group test tools"},
 			{"package in no group", in("node/surprise/surprise.go", ""), "node/surprise is in no group"},
 			{"import in no group", in("node/node.go", `import _ "fleet/node/surprise"`), "imports node/surprise, which is in no group"},
 			{"second file beside main.go", in("other.go", ""), "only main.go"},

@@ -224,8 +224,8 @@ func (n *Node) openVoter(fresh bool) (*voter.Voter, error) {
 		Memory:         n.cfg.Memory,
 		Direct:         n.cfg.Direct,
 		NoRelays:       n.direct.Load,
-		HostsPerBeat:   n.cfg.hostsPerBeat,
-		Index:          n.cfg.index,
+		HostsPerBeat:   n.cfg.Simulation.HostsPerBeat,
+		Index:          n.cfg.Simulation.InventoryIndex,
 		At:             n.cfg.At,
 		StopTimeout:    stopTimeout,
 		Now:            n.cfg.Now,
@@ -369,8 +369,8 @@ func (n *Node) raftMember() *raftmember.Member {
 }
 
 func (n *Node) bootSystem() rebootguard.System {
-	if n.cfg.bootSystem != nil {
-		return n.cfg.bootSystem
+	if n.cfg.Simulation.BootSystem != nil {
+		return n.cfg.Simulation.BootSystem
 	}
 	return rebootguard.RealSystem{Patches: n.patches}
 }

@@ -7,10 +7,6 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/agent/part"
-	"fleet/node/agent/rebootguard"
-	"fleet/node/cluster/roster"
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
@@ -95,8 +91,6 @@ type Config struct {
 	// Direct is the maximum number of targets that the leader delivers to without relays.
 	Direct int
 	Sync   func(*os.File) error
-	parts  func(node any) []part.Named // extra components, for tests
-	index  inventory.Index             // overrides the inventory index
 
 	// InventoryTypes, if not nil, are the only built-in types that the host collects. Tests set it
 	// so that they do not depend on the machine.
@@ -105,9 +99,7 @@ type Config struct {
 	// PatchRoot is the directory that scans and patches use as "/". Only tests set it.
 	PatchRoot string
 
-	hostsPerBeat int                // see quiet.Config
-	bootSystem   rebootguard.System // nil is the real one
-	view         *roster.View       // a host list that several hosts share, for benchmarks
+	Simulation Simulation
 }
 
 // DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.

@@ -4,6 +4,8 @@
 // The package is only wiring. Each service is a package below node/agent, with a Config that lists
 // what it needs, and build.go fills those in. Features are parts, which parts.go lists. They reach
 // the services through the methods in host.go.
+//
+// The tests of whole hosts are in node/systemtest. They reach the services through internals.go.
 package node
 
 import (
@@ -176,7 +178,7 @@ func New(cfg Config) (*Node, error) {
 	n.upgrades = program.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
-	n.view = cmp.Or(cfg.view, roster.NewView(cfg.Now))
+	n.view = cmp.Or(cfg.Simulation.Roster, roster.NewView(cfg.Now))
 	// This logger is created early, so that its level can be set before gossip starts.
 	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping)
 
@@ -244,8 +246,8 @@ func (n *Node) build() error {
 	}
 
 	n.parts = n.hostParts()
-	if n.cfg.parts != nil {
-		n.parts = append(n.parts, n.cfg.parts(n)...)
+	if n.cfg.Simulation.Parts != nil {
+		n.parts = append(n.parts, n.cfg.Simulation.Parts(n)...)
 	}
 
 	// The parts must exist by now, because they provide plugins and RPC handlers.

@@ -16,8 +16,8 @@ import (
 	"fleet/node/transport"
 )
 
-// endTimeout is how long to wait for all components to stop. Each also has its own timeout.
-const endTimeout = stopTimeout + 5*time.Second
+// EndTimeout is how long to wait for all components to stop. Each also has its own timeout.
+const EndTimeout = stopTimeout + 5*time.Second
 
 // Start starts every component and returns. Use Ready to wait until a voter has responded.
 func (n *Node) Start(context.Context) error {
@@ -108,7 +108,7 @@ func (n *Node) startTransport() (end func()) {
 
 // finish waits for the host to stop and then closes its resources.
 func (n *Node) finish(endTransport func()) {
-	n.life.Finish(endTimeout, func() {
+	n.life.Finish(EndTimeout, func() {
 		endTransport()
 		if err := errors.Join(n.rpc.Close(), n.transport.Close(), n.commands.Journal.Close()); err != nil {
 			n.log.Warn("cannot close all resources during shutdown", "err", err)

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"context"
@@ -10,16 +10,19 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/command/receiver"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
@@ -29,8 +32,10 @@ import (
 // stateFleet is a simulation with associations. Instead of running a script, its hosts record
 // and print its text, and fail if it contains "bad".
 type stateFleet struct {
-	*windowFleet
-	applied []application // guarded by mu
+	*sim.Fleet
+
+	mu      sync.Mutex // guards applied
+	applied []application
 
 	sharedScripts bool // windows and runbooks run the script of an association, and may overlap with it
 }
@@ -42,18 +47,18 @@ type application struct {
 	began, ended time.Time // monotonic
 }
 
-func withState(t *testing.T, voters, agents int, o simulationOptions, test func(f *stateFleet)) {
+func withState(t *testing.T, voters, agents int, o sim.Options, test func(f *stateFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f, configure := &stateFleet{}, o.config
-		o.config = func(name string, c *Config) {
+		f, configure := &stateFleet{}, o.Configure
+		o.Configure = func(name string, c *node.Config) {
 			if c.Starter = f.starter(name, c.Starter); configure != nil {
 				configure(name, c)
 			}
 		}
-		f.windowFleet = &windowFleet{newSimulationWith(t, voters, agents, o), time.Now().Truncate(24 * time.Hour)}
-		defer f.stopAll()
-		f.advanceClocks(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
+		f.Fleet = sim.NewWith(t, voters, agents, o)
+		defer f.StopAll()
+		f.AdvanceClocks(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
 		time.Sleep(35 * time.Second)
 		test(f)
 		if !f.sharedScripts {
@@ -102,19 +107,19 @@ func (f *stateFleet) count(host, script string) int { return len(f.applications(
 // checkNoOverlap fails the test if two runs of an association overlapped on a host. The first
 // word of a script identifies its association.
 func (f *stateFleet) checkNoOverlap() {
-	f.t.Helper()
+	f.T.Helper()
 	last := map[string]application{}
 	for _, a := range f.applications("", "") {
 		key := a.host + " " + strings.Fields(a.script)[0]
 		if before, ok := last[key]; ok && (before.ended.IsZero() || before.ended.After(a.began)) {
-			f.t.Errorf("runs overlap: %+v and %+v", before, a)
+			f.T.Errorf("runs overlap: %+v and %+v", before, a)
 		}
 		last[key] = a
 	}
 }
 
 func (f *stateFleet) store() *state.Store {
-	return f.nodes[f.awaitLeader("")].voter.Load().Store().Snapshot()
+	return f.Nodes[f.AwaitLeader()].Voter().Store().Snapshot()
 }
 
 func (f *stateFleet) version(typ, name string) uint32 {
@@ -136,21 +141,21 @@ func webHosts(script, schedule string) *fleet.Association {
 
 // associate stores the next version of an association.
 func (f *stateFleet) associate(name string, a *fleet.Association) {
-	f.t.Helper()
+	f.T.Helper()
 	content, err := json.Marshal(a)
 	if err != nil {
-		f.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(fleet.AssociationType, name)}, Content: content})
+	f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(fleet.AssociationType, name)}, Content: content})
 }
 
 // rollOut makes a change, and returns the rollout that follows it once that has ended.
 func (f *stateFleet) rollOut(name string, change func()) *state.Execution {
-	f.t.Helper()
+	f.T.Helper()
 	before := f.store().Rollouts(name).Last
 	change()
 	var last *state.Execution
-	f.wait(10*time.Minute, "the rollout of "+name+" ends", func() bool {
+	f.Await(10*time.Minute, "the rollout of "+name+" ends", func() bool {
 		last = f.store().Rollouts(name).Last
 		return last != nil && (before == nil || last.ID != before.ID)
 	})
@@ -159,27 +164,27 @@ func (f *stateFleet) rollOut(name string, change func()) *state.Execution {
 
 // activate stores an association, and waits until its rollout has passed and the hosts know that.
 func (f *stateFleet) activate(name string, a *fleet.Association) {
-	f.t.Helper()
+	f.T.Helper()
 	if e := f.rollOut(name, func() { f.associate(name, a) }); !e.Activated {
-		f.t.Fatalf("the rollout did not pass: %+v", e.Execution)
+		f.T.Fatalf("the rollout did not pass: %+v", e.Execution)
 	}
 	time.Sleep(3 * time.Second)
 }
 
 func (f *stateFleet) pause(name string, paused bool) {
-	f.t.Helper()
+	f.T.Helper()
 	move := fleet.LabelMove{Label: fleet.PausedLabel, From: f.store().Definition(fleet.AssociationType, name).Labelled(fleet.PausedLabel)}
 	version := f.version(fleet.AssociationType, name)
 	if paused {
 		move.To = version
 	}
-	f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: version, Labels: []fleet.LabelMove{move}}})
+	f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: version, Labels: []fleet.LabelMove{move}}})
 	time.Sleep(3 * time.Second)
 }
 
 // row returns what a host reports about an association, or the zero value.
 func (f *stateFleet) row(host, name string) inventoryspec.Association {
-	for _, row := range f.nodes[host].associations.Status() {
+	for _, row := range f.Nodes[host].Associations.Status() {
 		if row.Name == name {
 			return row
 		}
@@ -189,85 +194,83 @@ func (f *stateFleet) row(host, name string) inventoryspec.Association {
 
 // expectRows requires a version and status on some hosts, by default on all that run.
 func (f *stateFleet) expectRows(name string, version int, status fleet.SyncStatus, hosts ...string) {
-	f.t.Helper()
+	f.T.Helper()
 	if len(hosts) == 0 {
 		hosts = f.names()
 	}
 	for _, host := range hosts {
 		if row := f.row(host, name); row.Version != inventoryspec.N(version) || row.Status != string(status) {
-			f.t.Errorf("%s reports %+v, want version %d and status %s", host, row, version, status)
+			f.T.Errorf("%s reports %+v, want version %d and status %s", host, row, version, status)
 		}
 	}
 }
 
-func (f *stateFleet) names() []string { return slices.Sorted(maps.Keys(f.nodes)) }
+func (f *stateFleet) names() []string { return slices.Sorted(maps.Keys(f.Nodes)) }
 
 // expectRuns requires that each running host starts a script n times while pass runs.
 func (f *stateFleet) expectRuns(when, script string, n int, pass func()) {
-	f.t.Helper()
+	f.T.Helper()
 	before := map[string]int{}
-	for host := range f.hosts {
+	for host := range f.Hosts {
 		before[host] = f.count(host, script)
 	}
 	pass()
 	for _, host := range f.names() {
 		if got := f.count(host, script) - before[host]; got != n {
-			f.t.Errorf("%s: %s ran %q %d times, want %d", when, host, script, got, n)
+			f.T.Errorf("%s: %s ran %q %d times, want %d", when, host, script, got, n)
 		}
 	}
 }
 
 // skip sets all clocks forward, and lets the hosts notice that.
 func (f *stateFleet) skip(d time.Duration) {
-	f.advanceClocks(d)
+	f.AdvanceClocks(d)
 	time.Sleep(40 * time.Second)
 }
 
 // nextDay advances the clocks to noon of the next day, so that the nightly schedule comes due once.
 func (f *stateFleet) nextDay() {
-	f.skip(f.now().Truncate(24 * time.Hour).Add(36 * time.Hour).Sub(f.now()))
+	f.skip(f.Now().Truncate(24 * time.Hour).Add(36 * time.Hour).Sub(f.Now()))
 }
 
-const nightly = "cron(0 2 * * ? *)"
-
 func (f *stateFleet) runNow(name string) {
-	f.t.Helper()
+	f.T.Helper()
 	f.rollOut(name, func() {
-		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name}, nil)
+		f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AssociationType, Name: name}, nil)
 	})
 	time.Sleep(10 * time.Second)
 }
 
 // token returns a join token for a number of hosts.
 func (f *stateFleet) token(hosts int, labels ...ssm.Tag) identity.JoinToken {
-	f.t.Helper()
+	f.T.Helper()
 	code, err := identity.NewCode()
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 	key := code.Key().Public()
 	var made ssm.CreateActivationResult
-	f.call("CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: hosts, PublicKey: key[:], Tags: labels}, &made)
-	_, root := f.rootKey()
+	f.Call("CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: hosts, PublicKey: key[:], Tags: labels}, &made)
+	_, root := f.RootKey()
 	public := root.Public()
-	return identity.JoinToken{Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.addr("n1")}}
+	return identity.JoinToken{Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")}}
 }
 
 // join enrolls and starts another host.
 func (f *stateFleet) join(name string) {
-	f.t.Helper()
-	h := f.net.Host(fmt.Sprintf("10.0.1.%d", len(f.hosts)))
-	f.hosts[name] = h
-	f.skew(name, time.Until(f.now()))
-	_, err := enrollment.Join(f.t.Context(), enrollment.JoinOptions{
-		DataDir: f.data(name), Token: f.token(1), NodeName: name, Advertise: f.addr(name), Now: f.clock(name), Dial: h.DialContext,
+	f.T.Helper()
+	h := f.Net.Host(fmt.Sprintf("10.0.1.%d", len(f.Hosts)))
+	f.Hosts[name] = h
+	f.SetSkew(name, time.Until(f.Now()))
+	_, err := enrollment.Join(f.T.Context(), enrollment.JoinOptions{
+		DataDir: f.DataDir(name), Token: f.token(1), NodeName: name, Advertise: f.Address(name), Now: f.Clock(name), Dial: h.DialContext,
 	})
-	testcheck.NoError(f.t, err)
-	f.start(name)
+	testcheck.NoError(f.T, err)
+	f.Start(name)
 }
 
 // stored counts the files and bytes below a host's data directory.
 func (f *stateFleet) stored(host, dir string) (files int, size int64) {
-	f.t.Helper()
-	testcheck.NoError(f.t, filepath.Walk(filepath.Join(f.data(host), dir), func(_ string, info fs.FileInfo, err error) error {
+	f.T.Helper()
+	testcheck.NoError(f.T, filepath.Walk(filepath.Join(f.DataDir(host), dir), func(_ string, info fs.FileInfo, err error) error {
 		if err == nil && info.Mode().IsRegular() {
 			files, size = files+1, size+info.Size()
 		}
@@ -278,12 +281,12 @@ func (f *stateFleet) stored(host, dir string) (files int, size int64) {
 
 // withDocument stores a document with a step for each line of a script, and returns an association for it.
 func (f *stateFleet) withDocument(script, schedule string) *fleet.Association {
-	f.t.Helper()
+	f.T.Helper()
 	var steps []string
 	for i, line := range strings.Split(script, "\n") {
 		steps = append(steps, fmt.Sprintf(`{"action":"aws:runShellScript","name":"s%d","inputs":{"runCommand":[%q]}}`, i, line))
 	}
-	f.define("Document", client.Change{
+	f.Define("Document", client.Change{
 		DefineItem: fleet.DefineItem{Name: "Steps"}, Content: fmt.Appendf(nil, `{"schemaVersion":"2.2","mainSteps":[%s]}`, strings.Join(steps, ",")),
 	})
 	a := everyHost("", schedule)

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/folders"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/trust/ops"
@@ -18,19 +19,19 @@ import (
 )
 
 func (f *stateFleet) openClient() *client.Client {
-	f.t.Helper()
-	api, err := client.Open(f.t.Context(), f.cred, client.Options{Dial: f.host.DialContext, Now: f.clock(operators)})
-	testcheck.NoError(f.t, err)
+	f.T.Helper()
+	api, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)})
+	testcheck.NoError(f.T, err)
 	return api
 }
 
 // activateUnrun activates an association with one step, which does not run before the next night.
 func (f *stateFleet) activateUnrun(step string) {
-	f.t.Helper()
+	f.T.Helper()
 	content := "schemaVersion: '2.2'\nmainSteps: [" + step + "]"
-	f.define(folder.Document, client.Change{DefineItem: fleet.DefineItem{Name: "shop"}, Content: []byte(content)})
+	f.Define(folder.Document, client.Change{DefineItem: fleet.DefineItem{Name: "shop"}, Content: []byte(content)})
 
-	a := everyHost("", nightly)
+	a := everyHost("", sim.Nightly)
 	a.Document = "shop"
 	a.FollowDocuments = true
 	a.ApplyOnlyAtCronInterval = true
@@ -39,10 +40,10 @@ func (f *stateFleet) activateUnrun(step string) {
 
 // prune applies a folder with an association and one parameter.
 func (f *stateFleet) prune(api *client.Client, parameter string) *folders.Plan {
-	f.t.Helper()
+	f.T.Helper()
 	const everywhere = true
 	scope, err := folders.NewScope(everywhere, nil)
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 	attributes := map[string]string{definition.ParameterType: definition.TypeString}
 	items := []*folder.Item{
 		{Type: definition.Parameter, Name: parameter, Content: []byte("1"), Attributes: attributes},
@@ -50,33 +51,33 @@ func (f *stateFleet) prune(api *client.Client, parameter string) *folders.Plan {
 	}
 
 	const withContents = false
-	plan, err := folders.Compare(f.t.Context(), api, "", items, scope, withContents)
-	testcheck.NoError(f.t, err)
-	testcheck.NoError(f.t, plan.DeferRemovals(f.t.Context(), api))
-	testcheck.NoError(f.t, plan.Commit(f.t.Context(), api, func([]fleet.Warning) {}))
+	plan, err := folders.Compare(f.T.Context(), api, "", items, scope, withContents)
+	testcheck.NoError(f.T, err)
+	testcheck.NoError(f.T, plan.DeferRemovals(f.T.Context(), api))
+	testcheck.NoError(f.T, plan.Commit(f.T.Context(), api, func([]fleet.Warning) {}))
 	return plan
 }
 
 func TestPruningWithoutAPreview(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": entry.ChangeLevel - 1}}, func(f *stateFleet) {
+	withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.ChangeLevel - 1}}, func(f *stateFleet) {
 		api := f.openClient()
 		defer api.Close()
 		f.prune(api, "/old")
 		time.Sleep(time.Minute)
 
 		if plan := f.prune(api, "/new"); len(plan.Deferred) != 1 {
-			f.t.Errorf("a rename deferred %v", plan.Deferred)
+			f.T.Errorf("a rename deferred %v", plan.Deferred)
 		}
 		plan := f.prune(api, "/new")
 		if len(plan.Changes) != 1 {
-			f.t.Errorf("the next apply made the changes %v", plan.Changes)
+			f.T.Errorf("the next apply made the changes %v", plan.Changes)
 		}
 
-		_, err := plan.BrokenWork(f.t.Context(), api)
-		testcheck.NoError(f.t, err)
+		_, err := plan.BrokenWork(f.T.Context(), api)
+		testcheck.NoError(f.T, err)
 		if got := fmt.Sprint(plan.Warnings()); !strings.Contains(got, "--strict cannot check") {
-			f.t.Errorf("got the warnings %s", got)
+			f.T.Errorf("got the warnings %s", got)
 		}
 	})
 }
@@ -84,16 +85,16 @@ func TestPruningWithoutAPreview(t *testing.T) {
 func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{entry.PackageCheckLevel - 1, entry.PackageCheckLevel} {
-		withState(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": level}}, func(f *stateFleet) {
+		withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": level}}, func(f *stateFleet) {
 			api := f.openClient()
 			defer api.Close()
 			f.activateUnrun("{name: a, action: 'aws:configurePackage', inputs: {name: shop, action: Install, check: true}}")
 
 			var result fleet.DescribeCoverageResult
-			testcheck.NoError(f.t, ops.DescribeCoverage.Call(f.t.Context(), api, fleet.DescribeCoverageRequest{}, &result))
+			testcheck.NoError(f.T, ops.DescribeCoverage.Call(f.T.Context(), api, fleet.DescribeCoverageRequest{}, &result))
 			warns := strings.Contains(fmt.Sprint(result), "checks a software package")
 			if warns != (level < entry.PackageCheckLevel) {
-				f.t.Errorf("at level %d: got %v", level, result)
+				f.T.Errorf("at level %d: got %v", level, result)
 			}
 		})
 	}
@@ -101,10 +102,10 @@ func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 
 func TestPatchingSeesThePinsOfAssociations(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 0, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 0, sim.Options{}, func(f *stateFleet) {
 		f.activateUnrun("{name: a, action: 'fleet:package', inputs: {name: fleet-test-absent=1.2}}")
-		if pins := f.nodes["n1"].patches.Pins(); len(pins) != 1 || pins[0].Association != "shop" {
-			f.t.Errorf("got the pins %v", pins)
+		if pins := f.Nodes["n1"].Patches.Pins(); len(pins) != 1 || pins[0].Association != "shop" {
+			f.T.Errorf("got the pins %v", pins)
 		}
 	})
 }
@@ -112,19 +113,19 @@ func TestPatchingSeesThePinsOfAssociations(t *testing.T) {
 // These hosts report no inventory, so they never have a result.
 func TestOnlineHostWithoutAResultIsBehind(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
-		f.activate("a", everyHost("a 1", nightly))
-		f.crash("n2")
+	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
+		f.Crash("n2")
 		time.Sleep(5 * time.Minute)
 
 		api := f.openClient()
 		defer api.Close()
-		v, err := associations.State(f.t.Context(), api, "a")
-		testcheck.NoError(f.t, err)
-		behind, err := associations.AwaitHosts(f.t.Context(), api, v)
-		testcheck.NoError(f.t, err)
+		v, err := associations.State(f.T.Context(), api, "a")
+		testcheck.NoError(f.T, err)
+		behind, err := associations.AwaitHosts(f.T.Context(), api, v)
+		testcheck.NoError(f.T, err)
 		if len(behind) != 1 || behind[0].Host != "n1" {
-			f.t.Errorf("got %+v, want only n1", behind)
+			f.T.Errorf("got %+v, want only n1", behind)
 		}
 	})
 }

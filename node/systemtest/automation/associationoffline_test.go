@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"fmt"
@@ -11,25 +11,26 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/secrets"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 )
 
 // grantSecret stores a secret that every host may read.
 func (f *stateFleet) grantSecret(name string) {
-	f.t.Helper()
-	c, err := client.Open(f.t.Context(), f.cred, client.Options{
-		Dial: f.host.DialContext, Now: f.clock(operators), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
+	f.T.Helper()
+	c, err := client.Open(f.T.Context(), f.Credential, client.Options{
+		Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
 	})
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 	defer c.Close()
-	key, err := c.SecretKey(f.t.Context())
-	testcheck.NoError(f.t, err)
+	key, err := c.SecretKey(f.T.Context())
+	testcheck.NoError(f.T, err)
 	sealed, err := secrets.Seal(key, name, []byte("value"))
-	testcheck.NoError(f.t, err)
-	f.define(definition.Parameter, client.Change{Content: sealed, DefineItem: fleet.DefineItem{
+	testcheck.NoError(f.T, err)
+	f.Define(definition.Parameter, client.Change{Content: sealed, DefineItem: fleet.DefineItem{
 		Name: name, Attributes: map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)},
 	}})
-	f.define(fleet.GrantType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()})
+	f.Define(fleet.GrantType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()})
 }
 
 // TestThirtyDaysOffline isolates a host until its cached secret and its certificate have
@@ -37,11 +38,11 @@ func (f *stateFleet) grantSecret(name string) {
 func TestThirtyDaysOffline(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
 		f.grantSecret("/password")
-		f.activate("plain", everyHost("changed: plain", nightly))
-		f.activate("secret", f.withDocument("first step\nsecond {{ssm:/password}}", nightly))
-		f.net.Isolate(f.hosts["n2"])
+		f.activate("plain", everyHost("changed: plain", sim.Nightly))
+		f.activate("secret", f.withDocument("first step\nsecond {{ssm:/password}}", sim.Nightly))
+		f.Net.Isolate(f.Hosts["n2"])
 		var files int
 		var size int64
 		for day := 1; day <= 32; day++ {
@@ -51,28 +52,28 @@ func TestThirtyDaysOffline(t *testing.T) {
 			}
 		}
 		if nowFiles, nowSize := f.stored("n2", ""); nowFiles > files || nowSize > size+1<<10 {
-			f.t.Errorf("the data directory grew from %d files with %d bytes to %d with %d", files, size, nowFiles, nowSize)
+			f.T.Errorf("the data directory grew from %d files with %d bytes to %d with %d", files, size, nowFiles, nowSize)
 		}
 		if n := f.count("n2", "first step"); n != 3 {
-			f.t.Errorf("the first step ran %d times, want the rollout and two days with the cached secret", n)
+			f.T.Errorf("the first step ran %d times, want the rollout and two days with the cached secret", n)
 		}
 		if row := f.row("n2", "secret"); row.Status != string(fleet.SyncUnknown) || !strings.Contains(row.Reason, "cannot read the secret /password") {
-			f.t.Errorf("without the secret: %+v", row)
+			f.T.Errorf("without the secret: %+v", row)
 		}
 		if row := f.row("n2", "plain"); row.Status != string(fleet.SyncCorrected) || row.RecurringDrift != "1" {
-			f.t.Errorf("after daily corrections: %+v", row)
+			f.T.Errorf("after daily corrections: %+v", row)
 		}
-		if expiry := f.nodes["n2"].self.AgentCert().Leaf.NotAfter; expiry.After(f.now()) {
-			f.t.Errorf("the certificate is still valid, until %s", expiry)
+		if expiry := f.Nodes["n2"].Self.AgentCert().Leaf.NotAfter; expiry.After(f.Now()) {
+			f.T.Errorf("the certificate is still valid, until %s", expiry)
 		}
 
-		f.net.HealAll()
-		f.wait(20*time.Minute, "the association with the secret runs again", func() bool { return f.row("n2", "secret").Status == string(fleet.SyncInSync) })
-		c := f.client()
+		f.Net.HealAll()
+		f.Await(20*time.Minute, "the association with the secret runs again", func() bool { return f.row("n2", "secret").Status == string(fleet.SyncInSync) })
+		c := f.Client()
 		defer c.Close()
-		if counts := f.checkInvariants(f.mustSend(c)); counts[fleet.Success] != 2 {
-			f.t.Errorf("a command afterwards: %v", counts)
+		if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 2 {
+			f.T.Errorf("a command afterwards: %v", counts)
 		}
-		f.expectRuns("a change afterwards", "changed: again", 1, func() { f.activate("plain", everyHost("changed: again", nightly)) })
+		f.expectRuns("a change afterwards", "changed: again", 1, func() { f.activate("plain", everyHost("changed: again", sim.Nightly)) })
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"maps"
@@ -12,50 +12,51 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 )
 
 // loseRuns crashes a host, corrupts the association files that match pattern, and restarts the host.
 func (f *stateFleet) loseRuns(host, pattern string) {
-	f.t.Helper()
-	f.crash(host)
-	files, err := filepath.Glob(filepath.Join(f.data(host), "associations", pattern))
-	testcheck.NoError(f.t, err)
+	f.T.Helper()
+	f.Crash(host)
+	files, err := filepath.Glob(filepath.Join(f.DataDir(host), "associations", pattern))
+	testcheck.NoError(f.T, err)
 	for _, file := range files {
-		testcheck.NoError(f.t, os.WriteFile(file, []byte("damaged"), 0o600))
+		testcheck.NoError(f.T, os.WriteFile(file, []byte("damaged"), 0o600))
 	}
-	f.start(host)
+	f.Start(host)
 	time.Sleep(time.Minute)
 }
 
 func TestOnceSurvivesLostRecord(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", fleet.ScheduleOnce))
 		f.join("n4")
 		time.Sleep(10 * time.Second)
 		f.expectRuns("after a rollout", "a 1", 0, func() { f.loseRuns("n3", "*") })
 		f.expectRuns("after a local run", "a 1", 0, func() { f.loseRuns("n4", "runs-*") })
 		f.expectRuns("without voters", "a 1", 0, func() {
-			f.crash("n1")
+			f.Crash("n1")
 			f.loseRuns("n3", "runs-*")
 			if row := f.row("n3", "a"); !strings.Contains(row.Reason, "lost its run record") {
-				f.t.Errorf("status: %+v", row)
+				f.T.Errorf("status: %+v", row)
 			}
-			f.start("n1")
+			f.Start("n1")
 			time.Sleep(time.Minute)
 		})
-		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
-		f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n1", "n2", false) })
+		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
+		f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.PlanReplacement(c, "n1", "n2", false) })
 		time.Sleep(2 * time.Minute)
 		f.expectRuns("with a new voter", "a 1", 0, func() { f.loseRuns("n3", "*") })
 		f.expectRows("a", 1, fleet.SyncInSync)
 
-		f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n4"))}, nil)
+		f.Call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n4"))}, nil)
 		time.Sleep(time.Second)
 		if files, _ := f.stored("n2", "once-runs"); files != 3 {
-			f.t.Errorf("the voter has %d files for 3 hosts", files)
+			f.T.Errorf("the voter has %d files for 3 hosts", files)
 		}
 	})
 }
@@ -63,11 +64,11 @@ func TestOnceSurvivesLostRecord(t *testing.T) {
 func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
-		f.setRunTime(time.Minute)
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
+		f.SetRunTime(time.Minute)
 		f.expectRuns("the canary loses its record", "a 1", 1, func() {
 			f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
-			f.wait(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
+			f.Await(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
 			time.Sleep(time.Second)
 			f.loseRuns(f.applications("", "a 1")[0].host, "*")
 			time.Sleep(3 * time.Minute)
@@ -78,33 +79,33 @@ func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 
 func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
-		c := f.client()
+	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
+		c := f.Client()
 		defer c.Close()
-		f.labelWeb(c, "n2")
+		f.LabelAsWeb(c, "n2")
 		f.activate("a", webHosts("a 1", fleet.ScheduleOnce))
-		keys := slices.Collect(maps.Keys(f.store().Node(f.id("n2")).Labels))
-		f.call("RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(f.id("n2")), TagKeys: keys}, nil)
+		keys := slices.Collect(maps.Keys(f.store().Node(f.ID("n2")).Labels))
+		f.Call("RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(f.ID("n2")), TagKeys: keys}, nil)
 		time.Sleep(time.Minute)
-		f.labelWeb(c, "n2")
-		f.wait(time.Minute, "the second run", func() bool { return f.count("n2", "a 1") == 2 })
+		f.LabelAsWeb(c, "n2")
+		f.Await(time.Minute, "the second run", func() bool { return f.count("n2", "a 1") == 2 })
 	})
 }
 
 func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 3, simulationOptions{}, func(f *stateFleet) {
-		b, _ := f.backup()
+	withState(t, 1, 3, sim.Options{}, func(f *stateFleet) {
+		b, _ := f.Backup()
 		f.activate("same", everyHost("same 1", fleet.ScheduleOnce))
 		f.activate("other", everyHost("other 1", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
-		f.crash("n1")
-		f.crash("n4")
-		f.restore(b, "n2")
+		f.Crash("n1")
+		f.Crash("n4")
+		f.Restore(b, "n2")
 		time.Sleep(time.Minute)
-		f.crash("n3")
-		f.start("n3")
+		f.Crash("n3")
+		f.Start("n3")
 		time.Sleep(time.Minute)
 		store := func(name, script string) func() {
 			return func() {
@@ -114,7 +115,7 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 		}
 		f.expectRuns("stored again", "same 1", 0, func() {
 			store("same", "same 1")()
-			f.start("n4")
+			f.Start("n4")
 			time.Sleep(2 * time.Minute)
 		})
 		f.expectRows("same", 1, fleet.SyncInSync)
@@ -126,17 +127,17 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 func TestOnceThatARestoreBringsBack(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
 		f.activate("removed", everyHost("removed 1", fleet.ScheduleOnce))
 		f.activate("edited", everyHost("edited 1", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
-		b, _ := f.backup()
-		f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "removed", Expect: 1, Remove: true}})
+		b, _ := f.Backup()
+		f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "removed", Expect: 1, Remove: true}})
 		f.activate("edited", everyHost("edited 2", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
-		f.crash("n1")
+		f.Crash("n1")
 		f.expectRuns("after the restore", "removed 1", 0, func() {
-			f.restore(b, "n2")
+			f.Restore(b, "n2")
 			time.Sleep(3 * time.Minute)
 		})
 		f.expectRows("removed", 1, fleet.SyncInSync)
@@ -148,25 +149,25 @@ func TestOnceThatARestoreBringsBack(t *testing.T) {
 func TestRestoreDoesNotRepeatLostRollout(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
-		f.setRunTime(time.Minute)
-		f.crash("n2")
-		f.crash("n3")
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
+		f.SetRunTime(time.Minute)
+		f.Crash("n2")
+		f.Crash("n3")
 		time.Sleep(2 * time.Minute)
 		f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
 		time.Sleep(10 * time.Second)
-		b, _ := f.backup()
+		b, _ := f.Backup()
 		if f.count("", "a 1") > 0 {
-			f.t.Fatal("the rollout did not wait for a canary")
+			f.T.Fatal("the rollout did not wait for a canary")
 		}
-		f.start("n2")
-		f.start("n3")
-		f.wait(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
-		f.crash("n1")
-		f.restore(b, f.applications("", "a 1")[0].host)
+		f.Start("n2")
+		f.Start("n3")
+		f.Await(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
+		f.Crash("n1")
+		f.Restore(b, f.applications("", "a 1")[0].host)
 		time.Sleep(6 * time.Minute)
 		if n2, n3 := f.count("n2", "a 1"), f.count("n3", "a 1"); n2 != 1 || n3 != 1 {
-			f.t.Errorf("n2 ran it %d times, and n3 %d times", n2, n3)
+			f.T.Errorf("n2 ran it %d times, and n3 %d times", n2, n3)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"context"
@@ -8,10 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 )
@@ -21,14 +23,14 @@ import (
 func TestAssociationInstallsPatches(t *testing.T) {
 	testcheck.Long(t)
 	var f *stateFleet
-	o := simulationOptions{config: func(host string, c *Config) {
+	o := sim.Options{Configure: func(host string, c *node.Config) {
 		other := c.Starter
 		c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			if !slices.Contains(spec.Args, patch.WorkCommand) {
 				return other(ctx, spec)
 			}
 			began := time.Now()
-			exit, err := f.child(ctx, host, spec)
+			exit, err := f.FakeProcess(ctx, host, spec)
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.applied = append(f.applied, application{host: host, script: "install", began: began, ended: time.Now()})
@@ -38,11 +40,11 @@ func TestAssociationInstallsPatches(t *testing.T) {
 	withState(t, 3, 3, o, func(fleetOfTest *stateFleet) {
 		f = fleetOfTest
 		for _, host := range []string{"n5", "n6"} {
-			f.call("AddTagsToResource", ssm.AddTagsToResourceRequest{
-				ResourceType: "ManagedInstance", ResourceId: string(f.id(host)), Tags: []ssm.Tag{{Key: fleet.ClusterLabel, Value: "db"}},
+			f.Call("AddTagsToResource", ssm.AddTagsToResourceRequest{
+				ResourceType: "ManagedInstance", ResourceId: string(f.ID(host)), Tags: []ssm.Tag{{Key: fleet.ClusterLabel, Value: "db"}},
 			}, nil)
 		}
-		a := everyHost("", nightly)
+		a := everyHost("", sim.Nightly)
 		a.Patch, a.ApplyOnlyAtCronInterval, a.MaxConcurrency = fleet.PatchInstall, true, "100%"
 		f.expectRuns("the change", "install", 0, func() { f.activate("patch", a) })
 		f.expectRows("patch", 1, fleet.SyncUnknown)
@@ -52,10 +54,10 @@ func TestAssociationInstallsPatches(t *testing.T) {
 			t.Helper()
 			f.expectRuns(string(status), "install", n, func() {
 				e := f.rollOut("patch", func() {
-					f.approach(24*day + 2)
+					f.JumpBeforeHour(24*day + 2)
 					meanwhile()
 				})
-				if e.Status != status || e.Due != f.hour(24*day+2).UnixNano() {
+				if e.Status != status || e.Due != f.Hour(24*day+2).UnixNano() {
 					t.Fatalf("night %d: got %+v, want status %s", day, e.Execution, status)
 				}
 				f.skip(time.Hour) // hosts must not start anything themselves
@@ -69,28 +71,28 @@ func TestAssociationInstallsPatches(t *testing.T) {
 			}
 		}
 		var report fleet.DescribePatchRunsResult
-		if f.call("DescribePatchRuns", fleet.DescribePatchRunsRequest{}, &report); len(report.Runs) != 1 {
+		if f.Call("DescribePatchRuns", fleet.DescribePatchRunsRequest{}, &report); len(report.Runs) != 1 {
 			t.Errorf("the patch report has %+v, want one run", report.Runs)
 		}
 
-		freeze, err := json.Marshal(fleet.Freeze{Periods: []fleet.FreezePeriod{{From: f.hour(24), Until: f.hour(48)}}})
+		freeze, err := json.Marshal(fleet.Freeze{Periods: []fleet.FreezePeriod{{From: f.Hour(24), Until: f.Hour(48)}}})
 		testcheck.NoError(t, err)
-		f.define(fleet.FreezeType, client.Change{DefineItem: fleet.DefineItem{Name: "audit"}, Content: freeze})
+		f.Define(fleet.FreezeType, client.Change{DefineItem: fleet.DefineItem{Name: "audit"}, Content: freeze})
 		night(1, fleet.ExecutionSkipped, 0, func() {})
 		f.expectRows("patch", 1, fleet.SyncUnknown)
 
 		night(2, fleet.ExecutionSuccess, 1, func() {
-			f.wait(time.Minute, "the run starts", func() bool { return f.store().Rollouts("patch").Open != nil })
-			leader := f.awaitLeader("")
-			f.crash(leader)
-			f.awaitLeader(leader)
-			f.start(leader)
+			f.Await(time.Minute, "the run starts", func() bool { return f.store().Rollouts("patch").Open != nil })
+			leader := f.AwaitLeader()
+			f.Crash(leader)
+			f.AwaitLeaderOtherThan(leader)
+			f.Start(leader)
 		})
 
-		f.crash("n4")
+		f.Crash("n4")
 		time.Sleep(2 * time.Minute)
 		night(3, fleet.ExecutionIncomplete, 1, func() {})
-		f.start("n4")
+		f.Start("n4")
 		f.expectRuns("back online", "install", 0, func() { f.skip(time.Hour) })
 		if row := f.row("n4", "patch"); !strings.Contains(row.Reason, "has not run the last scheduled") {
 			t.Errorf("n4 reports %+v", row)

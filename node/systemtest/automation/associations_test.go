@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
 )
@@ -18,47 +19,47 @@ import (
 func TestAssociationRollsOutAndRecurs(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 3, 1, sim.Options{}, func(f *stateFleet) {
 		f.expectRuns("the rollout is the first run", "a 1", 1, func() {
-			f.activate("a", everyHost("a 1", hourly))
+			f.activate("a", everyHost("a 1", sim.Hourly))
 			time.Sleep(20 * time.Second)
 		})
 		f.expectRows("a", 1, fleet.SyncInSync)
-		f.expectRuns("before the hour", "a 1", 0, func() { f.skip(f.hour(1).Add(-time.Minute).Sub(f.now())) })
+		f.expectRuns("before the hour", "a 1", 0, func() { f.skip(f.Hour(1).Add(-time.Minute).Sub(f.Now())) })
 		before := f.store().Rollouts("a").Last.ID
-		f.expectRuns("at the hour", "a 1", 1, func() { f.sleepUntil(f.hour(1).Add(5*time.Minute + runTime)) })
+		f.expectRuns("at the hour", "a 1", 1, func() { f.SleepUntil(f.Hour(1).Add(5*time.Minute + sim.RunTime)) })
 		f.expectRows("a", 1, fleet.SyncInSync)
 		if len(f.store().Executions()) != 1 || f.store().Rollouts("a").Last.ID != before {
-			f.t.Error("a scheduled run caused a rollout")
+			f.T.Error("a scheduled run caused a rollout")
 		}
 	})
 }
 
 func TestAssociationReachesNewHosts(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
 		f.activate("web", webHosts("web 1", fleet.ScheduleOnce))
 		f.activate("all", everyHost("all 1", fleet.ScheduleOnce))
 		if n := f.count("", "web 1"); n != 0 {
-			f.t.Fatalf("%d runs although no host matches", n)
+			f.T.Fatalf("%d runs although no host matches", n)
 		}
-		c := f.client()
+		c := f.Client()
 		defer c.Close()
-		f.labelWeb(c, "n2")
-		f.wait(3*time.Second, "the relabelled host starts", func() bool { return f.count("n2", "web 1") == 1 })
+		f.LabelAsWeb(c, "n2")
+		f.Await(3*time.Second, "the relabelled host starts", func() bool { return f.count("n2", "web 1") == 1 })
 		f.join("n4")
-		f.wait(3*time.Second, "the new host starts", func() bool { return f.count("n4", "all 1") == 1 })
-		time.Sleep(2 * runTime)
+		f.Await(3*time.Second, "the new host starts", func() bool { return f.count("n4", "all 1") == 1 })
+		time.Sleep(2 * sim.RunTime)
 
 		for _, host := range f.names() {
-			f.crash(host)
-			f.start(host)
+			f.Crash(host)
+			f.Start(host)
 		}
 		f.nextDay()
 		f.expectRows("all", 1, fleet.SyncInSync)
 		f.expectRows("web", 1, fleet.SyncInSync, "n2")
 		if all, web := f.count("", "all 1"), f.count("", "web 1"); all != 4 || web != 1 {
-			f.t.Errorf("%d runs on all four hosts, and %d on the web host", all, web)
+			f.T.Errorf("%d runs on all four hosts, and %d on the web host", all, web)
 		}
 		f.expectRuns("on request", "all 1", 1, func() { f.runNow("all") })
 	})
@@ -66,46 +67,46 @@ func TestAssociationReachesNewHosts(t *testing.T) {
 
 func TestBadAssociationStopsAtTheCanary(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
-		f.activate("a", everyHost("a 1", nightly))
-		f.setRunTime(2 * time.Minute)
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
+		f.SetRunTime(2 * time.Minute)
 		e := f.rollOut("a", func() {
-			f.associate("a", everyHost("a bad", nightly))
-			f.until("the canary starts", func() bool { return f.count("n2", "a bad") == 1 })
-			f.setRunTime(0)
+			f.associate("a", everyHost("a bad", sim.Nightly))
+			f.Await(10*time.Minute, "the canary starts", func() bool { return f.count("n2", "a bad") == 1 })
+			f.SetRunTime(0)
 			f.expectRuns("while the canary runs", "a 1", 0, func() { time.Sleep(time.Minute) })
 			f.expectRows("a", 1, fleet.SyncInSync, "n1", "n3")
 		})
 		if e.Activated || e.Status != fleet.ExecutionFailed {
-			f.t.Fatalf("rollout: %+v", e.Execution)
+			f.T.Fatalf("rollout: %+v", e.Execution)
 		}
-		f.wait(5*time.Second, "the canary returns to version 1", func() bool { return f.count("n2", "a 1") == 2 })
-		if got := f.warning(warning.RolloutStopped.Code); !strings.Contains(got, "association a is not in effect") {
-			f.t.Errorf("warning: %q", got)
+		f.Await(5*time.Second, "the canary returns to version 1", func() bool { return f.count("n2", "a 1") == 2 })
+		if got := f.Warning(warning.RolloutStopped.Code); !strings.Contains(got, "association a is not in effect") {
+			f.T.Errorf("warning: %q", got)
 		}
-		time.Sleep(2 * runTime)
+		time.Sleep(2 * sim.RunTime)
 		f.expectRuns("the next night", "a 1", 1, f.nextDay)
 		f.expectRows("a", 1, fleet.SyncInSync)
 		if n := f.count("", "a bad"); n != 1 {
-			f.t.Errorf("the bad version ran %d times", n)
+			f.T.Errorf("the bad version ran %d times", n)
 		}
 	})
 }
 
 func TestParameterChangeGoesThroughCanaries(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
 		set := func(value string) func() {
 			return func() {
-				f.define(definition.Parameter, client.Change{Content: []byte(value), DefineItem: fleet.DefineItem{
+				f.Define(definition.Parameter, client.Change{Content: []byte(value), DefineItem: fleet.DefineItem{
 					Name: "/p", Expect: f.version(definition.Parameter, "/p"), Attributes: map[string]string{definition.ParameterType: definition.TypeString},
 				}})
 			}
 		}
 		set("one")()
-		f.activate("a", f.withDocument("a {{ssm:/p}}", nightly))
+		f.activate("a", f.withDocument("a {{ssm:/p}}", sim.Nightly))
 		if e := f.rollOut("a", set("bad")); e.Activated {
-			f.t.Fatalf("rollout: %+v", e.Execution)
+			f.T.Fatalf("rollout: %+v", e.Execution)
 		}
 		time.Sleep(10 * time.Second)
 		f.expectRuns("after a bad value", "a one", 1, f.nextDay)
@@ -115,45 +116,45 @@ func TestParameterChangeGoesThroughCanaries(t *testing.T) {
 		})
 		f.expectRuns("after a good value", "a two", 1, f.nextDay)
 		if bad, one := f.count("", "a bad"), f.count("", "a one"); bad != 1 || one != 7 {
-			f.t.Errorf("%d runs with the bad value, want 1; %d with the first, want 7", bad, one)
+			f.T.Errorf("%d runs with the bad value, want 1; %d with the first, want 7", bad, one)
 		}
 	})
 }
 
 func TestAssociationPauseAndRemoval(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, simulationOptions{}, func(f *stateFleet) {
-		f.activate("a", everyHost("a 1", nightly))
+	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
 		f.pause("a", true)
 		f.expectRuns("paused", "a 1", 0, f.nextDay)
 		f.expectRows("a", 1, fleet.SyncUnknown)
 		f.expectRuns("resumed", "a 1", 1, func() { f.pause("a", false) })
 		f.expectRows("a", 1, fleet.SyncInSync)
-		f.remove(fleet.AssociationType, "a")
+		removeDefinition(f.Fleet, fleet.AssociationType, "a")
 		time.Sleep(3 * time.Second)
 		f.expectRuns("removed", "a 1", 0, f.nextDay)
-		if files, _ := f.stored("n2", "associations"); files != 1 || len(f.nodes["n2"].associations.Status()) > 0 {
-			f.t.Errorf("%d files remain, want only the list; status: %+v", files, f.nodes["n2"].associations.Status())
+		if files, _ := f.stored("n2", "associations"); files != 1 || len(f.Nodes["n2"].Associations.Status()) > 0 {
+			f.T.Errorf("%d files remain, want only the list; status: %+v", files, f.Nodes["n2"].Associations.Status())
 		}
-		f.expectRuns("put again", "a 1", 1, func() { f.activate("a", everyHost("a 1", nightly)) })
+		f.expectRuns("put again", "a 1", 1, func() { f.activate("a", everyHost("a 1", sim.Nightly)) })
 	})
 }
 
 func TestAssociationsWithoutQuorum(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 3, 1, simulationOptions{}, func(f *stateFleet) {
-		f.activate("a", everyHost("a 1", nightly))
-		f.net.Isolate(f.hosts["n4"])
-		f.crash("n2")
-		f.crash("n3")
+	withState(t, 3, 1, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
+		f.Net.Isolate(f.Hosts["n4"])
+		f.Crash("n2")
+		f.Crash("n3")
 		f.expectRuns("cut off", "a 1", 1, f.nextDay)
-		f.crash("n1")
-		f.crash("n4")
+		f.Crash("n1")
+		f.Crash("n4")
 		f.expectRuns("after three missed nights", "a 1", 1, func() {
-			f.advanceClocks(72 * time.Hour)
-			f.start("n1")
-			f.start("n4")
+			f.AdvanceClocks(72 * time.Hour)
+			f.Start("n1")
+			f.Start("n4")
 			time.Sleep(time.Minute)
 		})
 		f.expectRows("a", 1, fleet.SyncInSync)
@@ -164,14 +165,14 @@ func TestAssociationsWithoutQuorum(t *testing.T) {
 // during one. withState checks for overlaps.
 func TestAssociationRunsNeverOverlap(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 0, simulationOptions{}, func(f *stateFleet) {
-		f.setRunTime(90 * time.Second)
+	withState(t, 1, 0, sim.Options{}, func(f *stateFleet) {
+		f.SetRunTime(90 * time.Second)
 		f.activate("a", everyHost("a 1", "rate(1 minute)"))
-		f.wait(5*time.Minute, "two scheduled runs start", func() bool { return f.count("n1", "a 1") == 3 })
+		f.Await(5*time.Minute, "two scheduled runs start", func() bool { return f.count("n1", "a 1") == 3 })
 		f.activate("a", everyHost("a 2", "rate(1 minute)"))
-		f.wait(2*time.Minute, "version 2 recurs", func() bool { return f.count("n1", "a 2") == 2 })
+		f.Await(2*time.Minute, "version 2 recurs", func() bool { return f.count("n1", "a 2") == 2 })
 		if n := f.count("n1", "a 1"); n != 3 {
-			f.t.Errorf("version 1 ran %d times, want 3", n)
+			f.T.Errorf("version 1 ran %d times, want 3", n)
 		}
 	})
 }
@@ -181,24 +182,24 @@ func TestWaitingRolloutIsWithdrawn(t *testing.T) {
 	for name, withdraw := range map[string]func(*stateFleet){
 		"paused": func(f *stateFleet) { f.pause("a", true) },
 		"removed": func(f *stateFleet) {
-			c := f.client()
+			c := f.Client()
 			defer c.Close()
-			_, err := definitions.Remove(f.t.Context(), c, fleet.AssociationType, []string{"a"})
-			testcheck.NoError(f.t, err)
+			_, err := definitions.Remove(f.T.Context(), c, fleet.AssociationType, []string{"a"})
+			testcheck.NoError(f.T, err)
 		},
 		"replaced": func(f *stateFleet) { f.associate("a", everyHost("a 3", "rate(1 minute)")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withState(t, 1, 0, simulationOptions{}, func(f *stateFleet) {
-				f.setRunTime(40 * time.Second)
+			withState(t, 1, 0, sim.Options{}, func(f *stateFleet) {
+				f.SetRunTime(40 * time.Second)
 				f.activate("a", everyHost("a 1", "rate(1 minute)"))
-				f.wait(5*time.Minute, "a scheduled run starts", func() bool { return f.count("n1", "a 1") == 2 })
+				f.Await(5*time.Minute, "a scheduled run starts", func() bool { return f.count("n1", "a 1") == 2 })
 				f.associate("a", everyHost("a 2", "rate(1 minute)"))
 				time.Sleep(5 * time.Second)
 				withdraw(f)
 				time.Sleep(time.Minute)
 				if f.count("n1", "a 2") > 0 {
-					f.t.Error("the withdrawn version ran")
+					f.T.Error("the withdrawn version ran")
 				}
 			})
 		})
@@ -208,18 +209,18 @@ func TestWaitingRolloutIsWithdrawn(t *testing.T) {
 func TestRolloutSurvivesTheLeader(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 3, 2, simulationOptions{}, func(f *stateFleet) {
+	withState(t, 3, 2, sim.Options{}, func(f *stateFleet) {
 		f.expectRuns("rollout", "a 1", 1, func() {
 			e := f.rollOut("a", func() {
 				f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
-				f.until("the canary starts", func() bool { return f.count("", "a 1") == 1 })
-				leader := f.awaitLeader("")
-				f.crash(leader)
-				f.awaitLeader(leader)
-				f.start(leader)
+				f.Await(10*time.Minute, "the canary starts", func() bool { return f.count("", "a 1") == 1 })
+				leader := f.AwaitLeader()
+				f.Crash(leader)
+				f.AwaitLeaderOtherThan(leader)
+				f.Start(leader)
 			})
 			if time.Sleep(20 * time.Second); !e.Activated {
-				f.t.Errorf("rollout: %+v", e.Execution)
+				f.T.Errorf("rollout: %+v", e.Execution)
 			}
 		})
 		f.expectRows("a", 1, fleet.SyncInSync)
@@ -230,16 +231,16 @@ func TestRolloutSurvivesTheLeader(t *testing.T) {
 func TestAssociationsAfterRestore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 1, 2, simulationOptions{}, func(f *stateFleet) {
-		f.activate("a", everyHost("a 1", nightly))
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
 		f.activate("once", everyHost("once 1", fleet.ScheduleOnce))
-		b, _ := f.backup()
-		f.activate("a", everyHost("a 2", nightly))
-		f.activate("later", everyHost("later 1", nightly))
-		f.crash("n1")
+		b, _ := f.Backup()
+		f.activate("a", everyHost("a 2", sim.Nightly))
+		f.activate("later", everyHost("later 1", sim.Nightly))
+		f.Crash("n1")
 		f.expectRuns("restored", "a 1", 1, func() {
-			f.restore(b, "n2")
-			f.wait(5*time.Minute, "the hosts return to version 1", func() bool {
+			f.Restore(b, "n2")
+			f.Await(5*time.Minute, "the hosts return to version 1", func() bool {
 				return !slices.ContainsFunc(f.names(), func(host string) bool {
 					row := f.row(host, "a")
 					return fmt.Sprint(row.Version, " ", row.Status) != "1 InSync"
@@ -247,10 +248,10 @@ func TestAssociationsAfterRestore(t *testing.T) {
 			})
 		})
 		f.expectRuns("not in the backup", "later 1", 0, f.nextDay)
-		f.expectRuns("a change after the restore", "a 3", 1, func() { f.activate("a", everyHost("a 3", nightly)) })
+		f.expectRuns("a change after the restore", "a 3", 1, func() { f.activate("a", everyHost("a 3", sim.Nightly)) })
 		f.expectRows("a", 2, fleet.SyncInSync)
 		if n := f.count("", "once 1"); n != 3 {
-			f.t.Errorf("three hosts ran it %d times", n)
+			f.T.Errorf("three hosts ran it %d times", n)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"context"
@@ -23,6 +23,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
@@ -34,7 +35,7 @@ var lightHosts = flag.Int("light-hosts", 10, "hosts in TestUnchangedAssociations
 // the voters' handler directly, their other calls use RPC without TLS, and their runs start no
 // process.
 type crowd struct {
-	*Node // a voter that supplies the state common to all hosts
+	*sim.Node // a voter that supplies the state common to all hosts
 
 	voters             []*voter.Voter
 	beats, runs, sends atomic.Int64
@@ -82,21 +83,21 @@ func (h *lightHost) beat(ctx context.Context, voter *voter.Voter) {
 // enrolWeb enrolls hosts with the label role=web through the log.
 func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 	var token identity.JoinToken
-	leader := f.nodes[f.awaitLeader("")].voter.Load()
+	leader := f.Nodes[f.AwaitLeader()].Voter()
 	for i := range n {
 		if i%1000 == 0 {
 			token = f.token(1000, ssm.Tag{Key: "role", Value: "web"})
 		}
 		key, err := identity.GenerateKey()
-		testcheck.NoError(f.t, err)
+		testcheck.NoError(f.T, err)
 		request, err := identity.NewJoinRequest(identity.JoinPayload{
-			Fleet: f.cred.Fleet, Activation: token.Activation, Key: key.Public(), Name: fmt.Sprint("web", i),
-			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, simulationPort), Epoch: uint32(f.now().Unix()),
+			Fleet: f.Credential.Fleet, Activation: token.Activation, Key: key.Public(), Name: fmt.Sprint("web", i),
+			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, sim.Port), Epoch: uint32(f.Now().Unix()),
 		}, key, token.Code)
-		testcheck.NoError(f.t, err)
-		answer, err := leader.Propose(f.t.Context(), &entry.Enrol{Stamp: leader.Stamp().UnixNano(), Request: request})
-		testcheck.NoError(f.t, err)
-		testcheck.NoError(f.t, answer.Err)
+		testcheck.NoError(f.T, err)
+		answer, err := leader.Propose(f.T.Context(), &entry.Enrol{Stamp: leader.Stamp().UnixNano(), Request: request})
+		testcheck.NoError(f.T, err)
+		testcheck.NoError(f.T, answer.Err)
 		ids = append(ids, fleet.NodeIDOf(key.Public()))
 	}
 	return ids
@@ -104,26 +105,26 @@ func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 
 // startCrowd runs the associations component of each enrolled host until stop is called.
 func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHost, stop func()) {
-	c = &crowd{Node: f.nodes["n1"]}
-	ctx, cancel := context.WithCancel(f.t.Context())
+	c = &crowd{Node: f.Nodes["n1"]}
+	ctx, cancel := context.WithCancel(f.T.Context())
 	var wg sync.WaitGroup
 	byAddress, listeners := map[string]fleet.NodeID{}, map[fleet.NodeID]string{}
 	for i, id := range ids {
-		h, machine := &lightHost{crowd: c, id: id, dir: f.data(string(id))}, f.net.Host(fmt.Sprintf("10.1.%d.%d", i/250, i%250+1))
+		h, machine := &lightHost{crowd: c, id: id, dir: f.DataDir(string(id))}, f.Net.Host(fmt.Sprintf("10.1.%d.%d", i/250, i%250+1))
 		h.client = rpc.NewClient(func(ctx context.Context, voter fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 			return machine.DialContext(ctx, "tcp", listeners[voter])
 		})
 		h.keeper, byAddress[machine.Addr().String()], hosts = statemanager.New(h, h), id, append(hosts, h)
 	}
-	for name, n := range f.nodes {
-		l, err := f.hosts[name].Listen("tcp", simulationPort+1)
-		testcheck.NoError(f.t, err)
-		s := rpc.NewServer(n.log, rpc.Methods, func(conn net.Conn) (identity.Peer, bool) {
+	for name, n := range f.Nodes {
+		l, err := f.Hosts[name].Listen("tcp", sim.Port+1)
+		testcheck.NoError(f.T, err)
+		s := rpc.NewServer(n.Config.Logger, rpc.Methods, func(conn net.Conn) (identity.Peer, bool) {
 			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
 			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
 		})
-		quorumPart[*statemanager.Assigner](n.voter.Load()).Answer(s)
-		c.voters, listeners[n.ID()] = append(c.voters, n.voter.Load()), l.Addr().String()
+		sim.QuorumPart[*statemanager.Assigner](n.Voter()).Answer(s)
+		c.voters, listeners[n.ID()] = append(c.voters, n.Voter()), l.Addr().String()
 		wg.Go(func() { _ = s.Serve(ctx, l) })
 	}
 	for i, h := range hosts {
@@ -156,7 +157,7 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 	testcheck.Longest(t)
 	var entries []uint64
 	for _, n := range []int{0, 10} {
-		withState(t, 3, 0, simulationOptions{}, func(f *stateFleet) {
+		withState(t, 3, 0, sim.Options{}, func(f *stateFleet) {
 			for i := range n {
 				name := fmt.Sprint("a", i)
 				f.rollOut(name, func() { f.associate(name, webHosts(name, "rate(2 minutes)")) })
@@ -169,27 +170,27 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			index, beats, runs, sends = fsm.Applied()-index, c.beats.Load()-beats, c.runs.Load()-runs, c.sends.Load()-sends
 			if entries = append(entries, index); runs != int64(n*len(hosts)) || sends != 0 {
-				f.t.Errorf("%d runs and %d inventory reports, want %d and none", runs, sends, n*len(hosts))
+				f.T.Errorf("%d runs and %d inventory reports, want %d and none", runs, sends, n*len(hosts))
 			}
-			round := cpuOf(f.t, func() {
+			round := cpuOf(f.T, func() {
 				for _, h := range slices.Repeat(hosts, 5) {
-					h.beat(f.t.Context(), c.voters[0])
+					h.beat(f.T.Context(), c.voters[0])
 				}
 			})
-			f.t.Logf("%d hosts, %d associations, 2 minutes: %d log entries, %d runs, %d inventory reports, %d heartbeats at %s of CPU",
+			f.T.Logf("%d hosts, %d associations, 2 minutes: %d log entries, %d runs, %d inventory reports, %d heartbeats at %s of CPU",
 				len(hosts), n, index, runs, sends, beats, round/time.Duration(5*len(hosts)))
 			if n == 0 {
 				return
 			}
 			index, began := fsm.Applied(), time.Now()
-			change := cpuOf(f.t, func() {
+			change := cpuOf(f.T, func() {
 				f.pause("a0", true)
-				f.wait(time.Minute, "all hosts have the new list", func() bool {
+				f.Await(time.Minute, "all hosts have the new list", func() bool {
 					hosts = slices.DeleteFunc(hosts, func(h *lightHost) bool { return h.keeper.Runs("a0").Next == 0 })
 					return len(hosts) == 0
 				})
 			})
-			f.t.Logf("a pause reached all hosts in %s, with %d log entries and %s of CPU for voters and hosts", time.Since(began), fsm.Applied()-index, change)
+			f.T.Logf("a pause reached all hosts in %s, with %d log entries and %s of CPU for voters and hosts", time.Since(began), fsm.Applied()-index, change)
 		})
 	}
 	if len(entries) == 2 && entries[1] > entries[0] {

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/association"
 	"fleet/node/spec/warning"
 )
@@ -23,7 +24,7 @@ import (
 // fakeAssigner replaces a voter's assigner. It returns the real responses unless a test
 // overrides them.
 type fakeAssigner struct {
-	*Node
+	*sim.Node
 
 	mu        sync.Mutex // guards what follows
 	responses map[fleet.NodeID]*rpc.AssignmentsResponse
@@ -49,7 +50,7 @@ func (m *fakeAssigner) script(host fleet.NodeID) (_ *rpc.AssignmentsResponse, jo
 }
 
 func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.AssignmentsResponse, map[fleet.Digest][]byte, error) {
-	half, err := m.memberFor(identity.Peer{})
+	half, err := m.VoterFor(identity.Peer{})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -57,7 +58,7 @@ func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.Assig
 	if err != nil {
 		return nil, nil, err
 	}
-	catalog, err := quorumPart[*statemanager.Assigner](half).Catalog(ctx)
+	catalog, err := sim.QuorumPart[*statemanager.Assigner](half).Catalog(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -67,7 +68,7 @@ func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.Assig
 
 func (m *fakeAssigner) Answer(s *rpc.Server) {
 	rpc.MethodHeartbeat.Handle(s, func(ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest) (*rpc.HeartbeatResponse, error) {
-		half, err := m.memberFor(peer)
+		half, err := m.VoterFor(peer)
 		if err != nil {
 			return nil, err
 		}
@@ -108,19 +109,19 @@ type compromisedFleet struct {
 func withCompromisedLeader(t *testing.T, test func(f *compromisedFleet)) {
 	t.Helper()
 	assigners := map[string]*fakeAssigner{}
-	o := simulationOptions{parts: func(n *Node) []part.Named {
+	o := sim.Options{Parts: func(n *sim.Node) []part.Named {
 		assigners[n.Name()] = &fakeAssigner{Node: n, heard: map[fleet.NodeID]bool{}}
 		return []part.Named{{Name: "mouth", Part: assigners[n.Name()]}}
 	}}
 	withState(t, 3, 1, o, func(s *stateFleet) {
-		f := &compromisedFleet{stateFleet: s, stolen: assigners[s.awaitLeader("")]}
+		f := &compromisedFleet{stateFleet: s, stolen: assigners[s.AwaitLeader()]}
 		for _, m := range assigners {
 			m.setResponses(nil, nil)
 		}
-		f.activate("a", everyHost("a 1", nightly))
+		f.activate("a", everyHost("a 1", sim.Nightly))
 		time.Sleep(20 * time.Second)
 		for _, name := range []string{"n1", "n2", "n3"} { // n4 contacts the voter that is up to date
-			if _, _, heard := assigners[name].script(f.id("n4")); !heard {
+			if _, _, heard := assigners[name].script(f.ID("n4")); !heard {
 				f.behind = assigners[name]
 			}
 		}
@@ -131,14 +132,14 @@ func withCompromisedLeader(t *testing.T, test func(f *compromisedFleet)) {
 // answers returns an honest voter's current response for each host, modified by change if that
 // is not nil.
 func (f *compromisedFleet) answers(change func(*association.List)) map[fleet.NodeID]*rpc.AssignmentsResponse {
-	f.t.Helper()
+	f.T.Helper()
 	all := map[fleet.NodeID]*rpc.AssignmentsResponse{}
-	for _, n := range f.nodes {
-		resp, _, err := f.behind.truth(f.t.Context(), n.ID())
-		testcheck.NoError(f.t, err)
+	for _, n := range f.Nodes {
+		resp, _, err := f.behind.truth(f.T.Context(), n.ID())
+		testcheck.NoError(f.T, err)
 		if all[n.ID()] = resp; change != nil {
 			list, err := association.ParseList(resp.List)
-			testcheck.NoError(f.t, err)
+			testcheck.NoError(f.T, err)
 			change(list)
 			resp.List = list.Encode()
 		}
@@ -153,7 +154,7 @@ func (f *compromisedFleet) replay(old map[fleet.NodeID]*rpc.AssignmentsResponse)
 }
 
 func (f *compromisedFleet) staleWarning() string {
-	return messageOf(f.nodes["n4"].LocalStatus().Warnings, warning.AssociationsStale.Code)
+	return sim.WarningMessage(f.Nodes["n4"].LocalStatus().Warnings, warning.AssociationsStale.Code)
 }
 
 func TestStolenVoterCannotAssignState(t *testing.T) {
@@ -167,14 +168,14 @@ func TestStolenVoterCannotAssignState(t *testing.T) {
 			l.Assignments[0].Job, l.Assignments[0].Revision = fleet.Sum(evil), "evil"
 		}), evil)
 		f.expectRuns("with a forged list", "a 1", 1, f.nextDay)
-		f.activate("a", everyHost("a 2", nightly))
+		f.activate("a", everyHost("a 2", sim.Nightly))
 		f.expectRuns("a real change, despite the forged list", "a 2", 1, f.nextDay)
 
 		f.stolen.setResponses(nil, evil)
-		f.activate("a", everyHost("a 3", nightly))
+		f.activate("a", everyHost("a 3", sim.Nightly))
 		f.expectRuns("with forged jobs", "a 3", 1, f.nextDay)
 		if n := f.count("", "evil"); n != 0 {
-			f.t.Errorf("the forged job ran %d times", n)
+			f.T.Errorf("the forged job ran %d times", n)
 		}
 	})
 }
@@ -187,10 +188,10 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 			undone, script string
 			change         func()
 		}{
-			{"a new version", "a 1", func() { f.activate("a", everyHost("a 2", nightly)) }},
+			{"a new version", "a 1", func() { f.activate("a", everyHost("a 2", sim.Nightly)) }},
 			{"a pause", "a 2", func() { f.pause("a", true) }},
 			{"a removal", "", func() {
-				f.define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "a", Expect: 2, Remove: true}})
+				f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "a", Expect: 2, Remove: true}})
 				time.Sleep(3 * time.Second)
 			}},
 		} {
@@ -200,13 +201,13 @@ func TestStolenVoterCannotRollBack(t *testing.T) {
 			f.replay(old)
 			time.Sleep(20 * time.Second)
 			f.expectRuns("undoing "+step.undone, step.script, 0, f.nextDay)
-			for name, n := range f.nodes {
-				if *n.associations.Digest() != fleet.Sum(want[n.ID()].List) {
-					f.t.Errorf("undoing %s: %s has %+v", step.undone, name, n.associations.Status())
+			for name, n := range f.Nodes {
+				if *n.Associations.Digest() != fleet.Sum(want[n.ID()].List) {
+					f.T.Errorf("undoing %s: %s has %+v", step.undone, name, n.Associations.Status())
 				}
 			}
 			if got := f.staleWarning(); !strings.Contains(got, "list older than the current one") {
-				f.t.Errorf("undoing %s: warning %q", step.undone, got)
+				f.T.Errorf("undoing %s: warning %q", step.undone, got)
 			}
 			f.replay(nil)
 		}
@@ -219,11 +220,11 @@ func TestStolenVoterCannotDelayUnnoticed(t *testing.T) {
 	withCompromisedLeader(t, func(f *compromisedFleet) {
 		f.replay(f.answers(nil))
 		f.pause("a", true)
-		f.wait(3*time.Minute, "the host warns", func() bool { return strings.Contains(f.staleWarning(), "withholding") })
+		f.Await(3*time.Minute, "the host warns", func() bool { return strings.Contains(f.staleWarning(), "withholding") })
 		f.expectRows("a", 1, fleet.SyncInSync, "n4")
 		f.behind.setResponses(nil, nil)
-		f.wait(time.Minute, "the pause arrives", func() bool { return strings.Contains(f.row("n4", "a").Reason, "paused") })
+		f.Await(time.Minute, "the pause arrives", func() bool { return strings.Contains(f.row("n4", "a").Reason, "paused") })
 		f.stolen.setResponses(nil, nil)
-		f.wait(3*time.Minute, "the warning ends", func() bool { return f.staleWarning() == "" })
+		f.Await(3*time.Minute, "the warning ends", func() bool { return f.staleWarning() == "" })
 	})
 }

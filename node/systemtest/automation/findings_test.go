@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"fmt"
@@ -15,6 +15,7 @@ import (
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
 	"fleet/node/spec/inventoryspec"
@@ -30,38 +31,38 @@ type findingsFleet struct {
 
 // report gives all voters a host's signed report.
 func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Content) {
-	f.t.Helper()
-	n := f.nodes[host]
-	r, contents := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.now().UnixNano()}, map[fleet.Digest][]byte{}
+	f.T.Helper()
+	n := f.Nodes[host]
+	r, contents := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.Now().UnixNano()}, map[fleet.Digest][]byte{}
 	for _, typ := range slices.Sorted(maps.Keys(parts)) {
 		packed, err := parts[typ].Pack()
-		testcheck.NoError(f.t, err)
+		testcheck.NoError(f.T, err)
 		contents[fleet.Sum(packed)] = packed
 		r.Parts = append(r.Parts, inventoryspec.Part{Type: typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: r.Made})
 	}
 	list, err := inventory.ParseReport(r.Sign(n.Key()))
-	testcheck.NoError(f.t, err)
-	for _, voter := range f.nodes {
-		if m := voter.voter.Load(); m != nil {
-			testcheck.NoError(f.t, quorumPart[*inventorydb.Facts](m).Take(f.t.Context(), list, contents))
+	testcheck.NoError(f.T, err)
+	for _, voter := range f.Nodes {
+		if m := voter.Voter(); m != nil {
+			testcheck.NoError(f.T, sim.QuorumPart[*inventorydb.Facts](m).Take(f.T.Context(), list, contents))
 		}
 	}
 }
 
 func (f *findingsFleet) reportPackage(host, name string) {
-	f.t.Helper()
+	f.T.Helper()
 	f.report(host, map[string]inventoryspec.Content{"AWS:Application": inventoryspec.Rows([]inventoryspec.Application{{Name: name}})})
 }
 
 // events describes the compliance events after an audit line, as a principal sees them.
 func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) {
-	f.t.Helper()
+	f.T.Helper()
 	store := f.store()
 	visible := scope.VisibleEvents(store, by)
-	trail := f.nodes[f.awaitLeader("")].voter.Load().Trail()
-	testcheck.NoError(f.t, trail.Read(f.t.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
+	trail := f.Nodes[f.AwaitLeader()].Voter().Trail()
+	testcheck.NoError(f.T, trail.Read(f.T.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
 		if strings.Contains(string(line), "confidential") {
-			f.t.Errorf("a host's data is in the trail: %s", line)
+			f.T.Errorf("a host's data is in the trail: %s", line)
 		}
 		list, err := visible(line)
 		for _, e := range list {
@@ -93,37 +94,37 @@ func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) 
 
 // expectEvents waits for an evaluation, and requires exactly these new events.
 func (f *findingsFleet) expectEvents(when string, wait time.Duration, want ...string) {
-	f.t.Helper()
+	f.T.Helper()
 	time.Sleep(wait)
 	got := f.events(f.read, &fleet.Operator{Name: "tester", May: []string{policy.All}})
 	if slices.Sort(want); !slices.Equal(got, want) {
-		f.t.Errorf("%s: events %q, want %q", when, got, want)
+		f.T.Errorf("%s: events %q, want %q", when, got, want)
 	}
 	f.read = f.store().Audit().Seq
 }
 
 // expectCounts requires that exactly one voter has metrics of compliance.
 func (f *findingsFleet) expectCounts(when string, want ...findingspec.RuleCount) {
-	f.t.Helper()
+	f.T.Helper()
 	var got []*findingspec.Evaluation
-	for _, n := range f.nodes {
+	for _, n := range f.Nodes {
 		if c := n.Compliance(); c != nil {
 			got = append(got, c)
 		}
 	}
-	if len(got) != 1 || !slices.Equal(got[0].Rules, want) || f.now().Sub(got[0].Time) > 6*time.Minute {
-		f.t.Fatalf("%s: %d voters have metrics, want one with %+v: %+v", when, len(got), want, append(got, nil)[0])
+	if len(got) != 1 || !slices.Equal(got[0].Rules, want) || f.Now().Sub(got[0].Time) > 6*time.Minute {
+		f.T.Fatalf("%s: %d voters have metrics, want one with %+v: %+v", when, len(got), want, append(got, nil)[0])
 	}
 }
 
 func (f *findingsFleet) putRule(name, text string) {
-	f.define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(definition.RuleType, name)}, Content: []byte(text)})
+	f.Define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(definition.RuleType, name)}, Content: []byte(text)})
 }
 
 func TestFindingsOfRules(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withState(t, 3, 2, simulationOptions{}, func(s *stateFleet) {
+	withState(t, 3, 2, sim.Options{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}
 		const soon, aged = 30 * time.Second, 330 * time.Second
 		count := func(compliant, not, unknown int) findingspec.RuleCount {
@@ -144,14 +145,14 @@ func TestFindingsOfRules(t *testing.T) {
 		f.expectEvents("fixed", soon, "n4 agent compliant", "n4 fleet/agent PASSED ACTIVE")
 		f.expectCounts("fixed", count(4, 1, 0))
 
-		old := f.leader()
-		f.crash(old)
-		f.crash("n4")
-		f.awaitLeader(old)
-		f.start(old)
+		old := f.Leader()
+		f.Crash(old)
+		f.Crash("n4")
+		f.AwaitLeaderOtherThan(old)
+		f.Start(old)
 		f.expectEvents("with a new leader and an offline host", 2*time.Minute)
 		f.expectCounts("with a new leader and an offline host", count(3, 1, 1))
-		f.start("n4")
+		f.Start("n4")
 		f.expectEvents("when it is back", aged)
 		f.expectCounts("when it is back", count(4, 1, 0))
 
@@ -161,9 +162,9 @@ func TestFindingsOfRules(t *testing.T) {
 		broken.Failed = true
 		f.expectCounts("with a broken rule", broken)
 
-		f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n5"))}, nil)
+		f.Call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n5"))}, nil)
 		f.expectEvents("without the host", soon, "n5 fleet/agent FAILED ARCHIVED")
-		f.define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: "agent", Expect: 2, Remove: true}})
+		f.Define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: "agent", Expect: 2, Remove: true}})
 		f.expectEvents("without the rule", soon, "n4 fleet/agent PASSED ARCHIVED")
 		f.expectCounts("without the rule")
 		if left := f.store().Conditions("finding/"); len(left) > 0 {
@@ -174,13 +175,13 @@ func TestFindingsOfRules(t *testing.T) {
 
 func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 1, simulationOptions{}, func(s *stateFleet) {
+	withState(t, 1, 1, sim.Options{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}
 		const soon = 30 * time.Second
-		f.activate("web-ntp", everyHost("ntp", nightly))
-		f.activate("other", everyHost("other", nightly))
+		f.activate("web-ntp", everyHost("ntp", sim.Nightly))
+		f.activate("other", everyHost("other", sim.Nightly))
 		report := func(host string, status fleet.SyncStatus, missing int) {
-			rows := f.nodes[host].associations.Status()
+			rows := f.Nodes[host].Associations.Status()
 			for i := range rows {
 				rows[i].Status, rows[i].Reason = string(status), "confidential"
 			}
@@ -188,7 +189,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 				inventoryspec.AssociationType: inventoryspec.Rows(rows),
 				"AWS:PatchCompliance":         inventoryspec.Rows([]inventoryspec.Patch{}),
 				"AWS:PatchSummary": inventoryspec.Rows([]inventoryspec.PatchSummary{{
-					BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", OperationType: "Scan", OperationEndTime: f.now(),
+					BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", OperationType: "Scan", OperationEndTime: f.Now(),
 					ScanFormat: inventoryspec.N(2), MissingCount: inventoryspec.N(missing),
 				}}),
 			})
@@ -204,8 +205,8 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		report("n2", fleet.SyncFailed, 0)
 		f.expectEvents("failed", soon, append(both("n1", failed...), both("n2", failed...)...)...)
 
-		c := f.client()
-		f.labelWeb(c, "n2")
+		c := f.Client()
+		f.LabelAsWeb(c, "n2")
 		c.Close()
 		holder := &fleet.Operator{Name: "web", Roles: []string{"web"}, Held: []fleet.HeldRole{{Name: "web", Rules: []fleet.AccessRule{
 			{Operations: []string{policy.Read, "DefineAssociation"}, Labels: map[string]string{"role": "web"}, Prefixes: []string{"web-"}},
@@ -230,7 +231,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		f.expectEvents("recovered", soon, append(both("n2", "%s is Compliant", "state:%s compliant", "fleet/state:%s PASSED ACTIVE"),
 			"n2 fleet:patches compliant", "n2 fleet/fleet:patches PASSED ACTIVE missing=0")...)
 		f.pause("web-ntp", true)
-		f.remove(fleet.AssociationType, "other")
+		removeDefinition(f.Fleet, fleet.AssociationType, "other")
 		f.expectEvents("paused and removed", soon, "n1 fleet/state:other FAILED ARCHIVED", "n2 fleet/state:other PASSED ARCHIVED")
 		f.expectCounts("paused and removed", findingspec.RuleCount{Rule: "fleet:patches", Type: "patch", Severity: "HIGH", Compliant: 2},
 			findingspec.RuleCount{Rule: "state:web-ntp", Type: "association", Severity: "UNSPECIFIED", Unknown: 2})

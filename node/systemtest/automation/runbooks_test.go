@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"bytes"
@@ -13,42 +13,33 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
-// RunbookOf returns a runbook with some steps. Benchmarks use it too.
-func RunbookOf(name string, steps ...string) client.Change {
-	return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte("schemaVersion: '0.3'\nmainSteps:\n- " + strings.Join(steps, "\n- ") + "\n")}
-}
-
-// ShellStep returns a step that runs a script on a host.
-func ShellStep(name, host, script string) string {
-	return fmt.Sprintf("{name: %s, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, InstanceIds: [%q], Parameters: {commands: [%q]}}}", name, host, script)
-}
-
 const labelStep = "{name: label, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: n4, Tags: [{Key: role, Value: web}]}}"
 
 // startRunbook starts a runbook and closes the client immediately, so the run cannot depend on
 // the client.
-func (f *windowFleet) startRunbook(name string) string {
+func startRunbook(f *sim.Fleet, name string) string {
 	var started fleet.SignalExecutionResult
-	f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)
+	f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)
 	return started.ExecutionId
 }
 
-func (f *windowFleet) addOperator(name string, roles ...string) *client.Client {
-	return f.newPrincipal(name, func(public []byte) {
-		f.call("PutOperator", fleet.PutOperatorRequest{Name: name, PublicKey: public, Roles: roles}, nil)
+func addOperator(f *sim.Fleet, name string, roles ...string) *client.Client {
+	return f.NewPrincipal(name, func(public []byte) {
+		f.Call("PutOperator", fleet.PutOperatorRequest{Name: name, PublicKey: public, Roles: roles}, nil)
 	})
 }
 
 // approveAs waits until the run requests approval, and approves it.
-func (f *windowFleet) approveAs(c *client.Client, id string) {
-	run := f.awaitRecord(id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting || e.Role != "" })
-	f.mustCall(c, "SignalExecution", fleet.SignalExecutionRequest{
+func approveAs(f *sim.Fleet, c *client.Client, id string) {
+	run := awaitRecord(f, id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting || e.Role != "" })
+	f.CallWith(c, "SignalExecution", fleet.SignalExecutionRequest{
 		Action: fleet.SignalApprove, ExecutionId: id, Step: run.Approval.Step, SHA256: fleet.Sum([]byte(run.Approval.Subject)).String(),
 	}, nil)
 }
@@ -58,22 +49,22 @@ func (f *windowFleet) approveAs(c *client.Client, id string) {
 func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	for _, delay := range []time.Duration{0, runTime / 2, runTime} {
+	for _, delay := range []time.Duration{0, sim.RunTime / 2, sim.RunTime} {
 		t.Run(delay.String(), func(t *testing.T) {
 			t.Parallel()
-			withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
-				eve := f.addOperator("eve", "viewer")
+			sim.Run(t, 3, 1, sim.Options{}, func(f *sim.Fleet) {
+				eve := addOperator(f, "eve", "viewer")
 				defer eve.Close()
-				f.define(fleet.RunbookType, RunbookOf("child", ShellStep("inner", "n4", "true")), RunbookOf("r",
-					ShellStep("first", "n4", "true"), labelStep,
+				f.Define(fleet.RunbookType, sim.Runbook("child", sim.ShellStep("inner", "n4", "true")), sim.Runbook("r",
+					sim.ShellStep("first", "n4", "true"), labelStep,
 					"{name: nap, action: 'aws:sleep', inputs: {Duration: PT3S}}",
 					"{name: ok, action: 'aws:approve', inputs: {Approvers: [eve]}}",
-					"{name: twice, action: 'aws:loop', inputs: {Iterators: [a, b], Steps: ["+ShellStep("body", "n4", `echo "{{ first.Output }}"`)+"]}}",
+					"{name: twice, action: 'aws:loop', inputs: {Iterators: [a, b], Steps: ["+sim.ShellStep("body", "n4", `echo "{{ first.Output }}"`)+"]}}",
 					"{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}}"))
-				id, crashes := f.startRunbook("r"), 0
+				id, crashes := startRunbook(f, "r"), 0
 				for seen, open := 0, true; open; {
-					f.until("the next step", func() bool {
-						leader := f.nodes[f.leader()]
+					f.Await(10*time.Minute, "the next step", func() bool {
+						leader := f.Nodes[f.Leader()]
 						if leader == nil {
 							return false
 						}
@@ -84,18 +75,18 @@ func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
 						}
 						return moved
 					})
-					leader := f.leader()
+					leader := f.Leader()
 					time.Sleep(delay)
-					f.crash(leader)
-					f.awaitLeader(leader)
-					f.start(leader)
+					f.Crash(leader)
+					f.AwaitLeaderOtherThan(leader)
+					f.Start(leader)
 					if crashes++; seen == 4 {
-						f.approveAs(eve, id)
+						approveAs(f, eve, id)
 					}
 				}
-				run := f.awaitRecord(id, func(e *fleet.Execution) bool { return !e.Open() })
-				if n := f.checkNothingElseRan(); run.Status != fleet.ExecutionSuccess || n != 4 || crashes < 6 {
-					f.t.Errorf("%d processes and %d crashes: %+v", n, crashes, run)
+				run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
+				if n := checkNothingElseRan(f); run.Status != fleet.ExecutionSuccess || n != 4 || crashes < 6 {
+					f.T.Errorf("%d processes and %d crashes: %+v", n, crashes, run)
 				}
 			})
 		})
@@ -104,30 +95,30 @@ func TestRunbookSurvivesTheLeaderAtEachStep(t *testing.T) {
 
 func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
-		t := f.t
-		role := &fleet.AccessRole{Rules: []fleet.AccessRule{webRule(policy.SendCommand)}, Approvers: &fleet.Approvers{From: []string{"eve"}, Required: 1}}
-		f.define(fleet.RoleType, client.Change{DefineItem: fleet.DefineItem{Name: "web"}, Content: policy.Encode(role)})
-		f.define(fleet.RunbookType, RunbookOf("r", labelStep))
-		f.expect(f.startRunbook("r"), fleet.ExecutionSuccess, "")
-		bob, eve := f.addOperator("bob", "web"), f.addOperator("eve", "viewer")
+	sim.Run(t, 3, 1, sim.Options{}, func(f *sim.Fleet) {
+		t := f.T
+		role := &fleet.AccessRole{Rules: []fleet.AccessRule{sim.WebRule(policy.SendCommand)}, Approvers: &fleet.Approvers{From: []string{"eve"}, Required: 1}}
+		f.Define(fleet.RoleType, client.Change{DefineItem: fleet.DefineItem{Name: "web"}, Content: policy.Encode(role)})
+		f.Define(fleet.RunbookType, sim.Runbook("r", labelStep))
+		expectRun(f, startRunbook(f, "r"), fleet.ExecutionSuccess, "")
+		bob, eve := addOperator(f, "bob", "web"), addOperator(f, "eve", "viewer")
 		defer bob.Close()
 		defer eve.Close()
-		jit := f.newPrincipal("jit", func(public []byte) {
+		jit := f.NewPrincipal("jit", func(public []byte) {
 			content, err := json.Marshal(fleet.AccessRequest{Name: "jit", PublicKey: public, Seconds: 600})
 			testcheck.NoError(t, err)
 			id, err := bob.SignalExecution(t.Context(), fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.AccessType, Role: "web", Comment: "test", Content: string(content)})
 			testcheck.NoError(t, err)
-			f.approveAs(eve, id)
-			f.expect(id, fleet.ExecutionSuccess, "")
+			approveAs(f, eve, id)
+			expectRun(f, id, fleet.ExecutionSuccess, "")
 		})
 		defer jit.Close()
-		f.await(f.mustSend(jit))
+		f.AwaitCommand(f.Send(jit))
 
 		var honest bytes.Buffer
-		testcheck.NoError(t, f.nodes[f.leader()].StateMachine().WriteState(&honest))
+		testcheck.NoError(t, f.Nodes[f.Leader()].StateMachine().WriteState(&honest))
 		restored := func(b []byte) (*raftfsm.FSM, error) {
-			fsm := raftfsm.New(f.cred.Fleet)
+			fsm := raftfsm.New(f.Credential.Fleet)
 			return fsm, fsm.Restore(io.NopCloser(bytes.NewReader(b)))
 		}
 		label := func(txn *state.Txn) state.Request { return *txn.RequestsBelow(entry.KindAddTags, "")[0] }
@@ -166,45 +157,45 @@ func TestSnapshotsProveLabelsAndLeasesOfRuns(t *testing.T) {
 func TestWaitingRunOutlivesItsVoters(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
-		f.define(fleet.RunbookType, RunbookOf("r", "{name: hold, action: 'aws:pause'}", ShellStep("then", "n5", "true")))
-		id := f.startRunbook("r")
-		f.awaitRecord(id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting })
+	sim.Run(t, 3, 2, sim.Options{}, func(f *sim.Fleet) {
+		f.Define(fleet.RunbookType, sim.Runbook("r", "{name: hold, action: 'aws:pause'}", sim.ShellStep("then", "n5", "true")))
+		id := startRunbook(f, "r")
+		awaitRecord(f, id, func(e *fleet.Execution) bool { return e.Status == fleet.ExecutionWaiting })
 		for i, voters := range [][]string{{"n1", "n3", "n4"}, {"n1", "n4", "n5"}} {
-			c := f.client()
-			f.mustChange(c, f.replaceVoter(c, fmt.Sprint("n", i+2), voters[2], false))
+			c := f.Client()
+			f.ChangeQuorum(c, f.PlanReplacement(c, fmt.Sprint("n", i+2), voters[2], false))
 			c.Close()
-			f.wait(time.Minute, "the new voter votes", f.votes(voters...))
-			f.jumpTo(f.now().Add(5 * time.Minute))
-			f.awaitRecord(id, func(e *fleet.Execution) bool { return int(e.Sequence) > i+1 })
+			f.Await(time.Minute, "the new voter votes", f.VotersAre(voters...))
+			f.JumpTo(f.Now().Add(5 * time.Minute))
+			awaitRecord(f, id, func(e *fleet.Execution) bool { return int(e.Sequence) > i+1 })
 		}
-		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: id, Step: 1}, nil)
-		if run := f.awaitRecord(id, func(e *fleet.Execution) bool { return !e.Open() }); run.Status != fleet.ExecutionSuccess {
-			f.t.Errorf("%+v", run)
+		f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: id, Step: 1}, nil)
+		if run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() }); run.Status != fleet.ExecutionSuccess {
+			f.T.Errorf("%+v", run)
 		}
 	})
 }
 
 func TestLockSurvivesTheLeader(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
-		f.define(fleet.RunbookType, RunbookOf("r", "{name: lock, action: 'fleet:lock', inputs: {InstanceIds: [n4]}}",
+	sim.Run(t, 3, 1, sim.Options{}, func(f *sim.Fleet) {
+		f.Define(fleet.RunbookType, sim.Runbook("r", "{name: lock, action: 'fleet:lock', inputs: {InstanceIds: [n4]}}",
 			"{name: nap, action: 'aws:sleep', isCleanup: true, inputs: {Duration: PT30M}}"))
 		holds := func(e *fleet.Execution) bool { return len(e.Steps) == 2 }
-		first := f.startRunbook("r")
-		f.awaitRecord(first, holds)
-		leader := f.leader()
-		f.crash(leader)
-		f.awaitLeader(leader)
-		second := f.startRunbook("r")
-		if run := f.awaitRecord(second, func(e *fleet.Execution) bool { return len(e.Steps) > 0 }); !strings.Contains(run.Steps[0].Reason, first[:8]) {
-			f.t.Fatalf("it does not wait for the first run: %+v", run)
+		first := startRunbook(f, "r")
+		awaitRecord(f, first, holds)
+		leader := f.Leader()
+		f.Crash(leader)
+		f.AwaitLeaderOtherThan(leader)
+		second := startRunbook(f, "r")
+		if run := awaitRecord(f, second, func(e *fleet.Execution) bool { return len(e.Steps) > 0 }); !strings.Contains(run.Steps[0].Reason, first[:8]) {
+			f.T.Fatalf("it does not wait for the first run: %+v", run)
 		}
-		f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalForceStop, ExecutionId: first}, nil)
-		f.awaitRecord(second, holds)
+		f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalForceStop, ExecutionId: first}, nil)
+		awaitRecord(f, second, holds)
 
 		var snapshot bytes.Buffer
-		testcheck.NoError(f.t, f.nodes[f.leader()].StateMachine().WriteState(&snapshot))
-		testcheck.NoError(f.t, raftfsm.New(f.cred.Fleet).Restore(io.NopCloser(&snapshot)))
+		testcheck.NoError(f.T, f.Nodes[f.Leader()].StateMachine().WriteState(&snapshot))
+		testcheck.NoError(f.T, raftfsm.New(f.Credential.Fleet).Restore(io.NopCloser(&snapshot)))
 	})
 }

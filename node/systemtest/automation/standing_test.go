@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // expandLines turns "A x y; B z" into the sorted lines "A x", "A y" and "B z".
@@ -49,10 +50,10 @@ func TestNothingStopsSilently(t *testing.T) {
 	addKim := func(f F) {
 		key, public := f.newKey()
 		f.request("PutOperator", map[string]any{"Name": "kim", "PublicKey": public, "May": []string{"SendCommand", "CreateLease"}})
-		admin := f.cred
-		f.cred.Operator, f.cred.Key = "kim", key
-		f.lease("lease", 60*oneDay)
-		f.cred = admin
+		admin := f.Credential
+		f.Credential.Operator, f.Credential.Key = "kim", key
+		f.lease("lease", 60*sim.Day)
+		f.Credential = admin
 	}
 	for name, way := range map[string]struct {
 		change, repair    func(F)
@@ -72,15 +73,15 @@ func TestNothingStopsSilently(t *testing.T) {
 			"Narrows /app recording " + runs + "; Warns /app recording " + runs, "NoHosts /app recording " + runs},
 		"owner is removed": {func(f F) { f.request("DeleteOperator", fleet.DeleteOperatorRequest{Name: "svc"}) },
 			func(f F) { f.account("svc", "team", 0); f.keepOwned() }, "Remains n[2-3]; Stops /app notification " + runs, orphaned},
-		"owners expire soon": {func(f F) { f.account("svc", "team", 10*oneDay); f.account("archiver", "archive", 10*oneDay) },
+		"owners expire soon": {func(f F) { f.account("svc", "team", 10*sim.Day); f.account("archiver", "archive", 10*sim.Day) },
 			func(f F) { f.account("svc", "team", 0); f.account("archiver", "archive", 0) },
 			"Ends /app notification backup " + runs, "OwnerExpiring /app notification backup " + runs},
 		"owner has expired":   {func(f F) { f.account("svc", "team", 5*time.Second) }, func(f F) { f.account("svc", "team", 0) }, "Ends /app notification " + runs, orphaned},
 		"document is removed": {func(f F) { f.drop("Document", "job") }, func(f F) { f.keep("Document", "job", jobDocument); f.keepOwned() }, "Stops " + runs, cannotRun},
 		"newer document":      {func(f F) { f.keep("Document", "job", jobDocument+"\n") }, F.keepOwned, "Warns window association", "PinOutdated window association"},
-		"end date":            {func(f F) { f.keepWindow(f.now().Add(3 * oneDay).Format(time.DateOnly)) }, func(f F) { f.keepWindow("") }, "Ends window; Warns window", "ScheduleEnding window"},
+		"end date":            {func(f F) { f.keepWindow(f.Now().Add(3 * sim.Day).Format(time.DateOnly)) }, func(f F) { f.keepWindow("") }, "Ends window; Warns window", "ScheduleEnding window"},
 		"freeze": {func(f F) {
-			f.keep(fleet.FreezeType, "freeze", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: f.now(), Until: f.now().Add(9 * oneDay)}}})
+			f.keep(fleet.FreezeType, "freeze", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: f.Now(), Until: f.Now().Add(9 * sim.Day)}}})
 			f.nextDay()
 			f.nextDay()
 		}, func(f F) { f.drop(fleet.FreezeType, "freeze") }, "Skips window", "WindowSkipped window"},
@@ -92,7 +93,7 @@ func TestNothingStopsSilently(t *testing.T) {
 			}})
 			f.drop(fleet.GrantType, "/app")
 		}, F.keepOwned, "Removes /app /app/key; Warns secret", "SecretNotGranted secret"},
-		"forgotten pause": {func(f F) { f.setPaused(true); f.nextDay(); f.skip(7 * oneDay) }, func(f F) { f.setPaused(false) },
+		"forgotten pause": {func(f F) { f.setPaused(true); f.nextDay(); f.skip(7 * sim.Day) }, func(f F) { f.setPaused(false) },
 			"Pauses " + runs, "WindowSkipped window; PausedLong " + runs},
 		"issuer is demoted": {func(f F) { addKim(f); issuer("CreateLease")(f) }, issuer("CreateLease", "SendCommand"), "Stops lease", "Stopped lease"},
 		"approver is removed": {func(f F) {
@@ -105,7 +106,7 @@ func TestNothingStopsSilently(t *testing.T) {
 			t.Parallel()
 			withStandingWork(t, func(f *standingFleet) {
 				wantLines(t, "warnings before", f.warnings(), "")
-				since, effects, codes := f.now(), []string{}, ""
+				since, effects, codes := f.Now(), []string{}, ""
 				f.previewed = nil
 				way.change(f)
 				for _, c := range f.previewed {
@@ -119,7 +120,7 @@ func TestNothingStopsSilently(t *testing.T) {
 				time.Sleep(150 * time.Second)
 				wantLines(t, "warnings", f.warnings(), way.warnings)
 				wantLines(t, "events", f.warningEvents(since), "Raised"+codes)
-				since = f.now()
+				since = f.Now()
 				way.repair(f)
 				time.Sleep(5 * time.Minute)
 				wantLines(t, "warnings after the repair", f.warnings(), "")
@@ -145,7 +146,7 @@ func TestRunsReportDroppedHosts(t *testing.T) {
 		f.skip(23 * time.Hour)
 		var ended []string
 		for _, e := range f.store().Executions() {
-			run := f.awaitRecord(e.ID, func(e *fleet.Execution) bool { return !e.Open() })
+			run := awaitRecord(f.Fleet, e.ID, func(e *fleet.Execution) bool { return !e.Open() })
 			if e.Parent() == "" && e.Type != fleet.AssociationType {
 				ended = append(ended, fmt.Sprintf("%s %d %s %s", run.Status, run.Hosts.Succeeded, run.LeftOut, run.Name))
 			}
@@ -155,7 +156,7 @@ func TestRunsReportDroppedHosts(t *testing.T) {
 			t.Errorf("got %q, want %q", ended, want)
 		}
 		var hosts fleet.DescribeAssociationHostsResult
-		f.call("DescribeAssociationHosts", fleet.DescribeAssociationHostsRequest{InstanceId: f.nodes["n3"].ID()}, &hosts)
+		f.Call("DescribeAssociationHosts", fleet.DescribeAssociationHostsRequest{InstanceId: f.Nodes["n3"].ID()}, &hosts)
 		if h := hosts.Hosts; len(h) != 1 || h[0].Status != fleet.SyncUnknown || !strings.Contains(h[0].Reason, "outside the roles of its owner svc") {
 			t.Errorf("the association on n3: %+v", h)
 		}
@@ -169,7 +170,7 @@ func TestSilence(t *testing.T) {
 	withStandingWork(t, func(f *standingFleet) {
 		after := func(what string, change func(), warnings, events string) {
 			t.Helper()
-			since := f.now()
+			since := f.Now()
 			change()
 			time.Sleep(150 * time.Second)
 			wantLines(t, what+": warnings", f.warnings(), "HostsLeftOut "+warnings)
@@ -177,11 +178,11 @@ func TestSilence(t *testing.T) {
 		}
 		after("one host", func() { f.label("n3", "zone=b") }, "window association runbook", "HostsLeftOut HostsLeftOut HostsLeftOut")
 		after("two hosts, and a silence", func() {
-			f.call("SilenceWarning", fleet.Silence{Code: "HostsLeftOut", Subject: "window", Until: fleet.InstantOf(f.now().Add(time.Hour).UnixNano()), Reason: "moving"}, nil)
+			f.Call("SilenceWarning", fleet.Silence{Code: "HostsLeftOut", Subject: "window", Until: fleet.InstantOf(f.Now().Add(time.Hour).UnixNano()), Reason: "moving"}, nil)
 			f.label("n2", "zone=b")
 		}, "association runbook", "HostsLeftOut HostsLeftOut")
-		after("an hour", func() { f.advanceClocks(time.Hour) }, "window association runbook", "HostsLeftOut")
-		if _, ended := f.store().Silences(f.now().UnixNano()); len(ended) > 0 {
+		after("an hour", func() { f.AdvanceClocks(time.Hour) }, "window association runbook", "HostsLeftOut")
+		if _, ended := f.store().Silences(f.Now().UnixNano()); len(ended) > 0 {
 			t.Errorf("still stored: %+v", ended)
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"crypto/ed25519"
@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 func caUntil(t *testing.T, end time.Time) string {
@@ -31,17 +32,17 @@ func TestFourteenMonthsAlone(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	withStandingWork(t, func(f *standingFleet) {
-		start := f.now()
-		in := func(days time.Duration) time.Time { return start.Add(days * oneDay) }
-		f.lease("short", 8*oneDay)
-		f.lease("long", 90*oneDay)
+		start := f.Now()
+		in := func(days time.Duration) time.Time { return start.Add(days * sim.Day) }
+		f.lease("short", 8*sim.Day)
+		f.lease("long", 90*sim.Day)
 		_, public := f.newKey()
-		f.call("CreateActivation", map[string]any{"PublicKey": public, "ExpirationDate": in(29).Unix()}, nil)
+		f.Call("CreateActivation", map[string]any{"PublicKey": public, "ExpirationDate": in(29).Unix()}, nil)
 		f.keepWindow(in(120).Format(time.DateOnly))
 		f.keep(fleet.FreezeType, "holidays", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: in(140), Until: in(141)}, {From: in(149), Until: in(150)}}})
 		f.keep(fleet.NotificationType, "private", fleet.Notification{CA: caUntil(t, in(200)), Webhook: &fleet.WebhookSink{URL: "https://127.0.0.1:1/unused"}})
-		f.account("archiver", "archive", 250*oneDay)
-		f.account("svc", "team", 300*oneDay)
+		f.account("archiver", "archive", 250*sim.Day)
+		f.account("svc", "team", 300*sim.Day)
 		ends := map[string]int{ // days, by the start of the message
 			"lease short expires": 8, "activation ": 29, "lease long expires": 90, "window window runs for the last time": 120, "freeze holidays": 150,
 			"the CA certificate of notification private": 200, "operator archiver expires": 250, "backup schedule backup stops": 250, "operator svc expires": 300,
@@ -49,10 +50,10 @@ func TestFourteenMonthsAlone(t *testing.T) {
 		}
 		announced, seen := map[string]int{}, []fleet.Warning{}
 		for day := 4; day <= 14*31; day += 6 {
-			since := f.now()
-			f.jumpTo(in(time.Duration(day)).Add(time.Hour))
+			since := f.Now()
+			f.JumpTo(in(time.Duration(day)).Add(time.Hour))
 			time.Sleep(16 * time.Second)
-			now := f.nodes["n1"].LocalStatus().Warnings
+			now := f.Nodes["n1"].LocalStatus().Warnings
 			known := !slices.ContainsFunc(now, func(w fleet.Warning) bool {
 				return !slices.ContainsFunc(seen, func(old fleet.Warning) bool { return old.Code == w.Code && old.Subject == w.Subject })
 			})
@@ -61,7 +62,7 @@ func TestFourteenMonthsAlone(t *testing.T) {
 				continue
 			}
 			time.Sleep(2 * time.Minute) // until the leader reports it
-			for _, e := range f.pastEvents(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"failure"}}) {
+			for _, e := range f.Events(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"failure"}}) {
 				for what := range ends {
 					if strings.HasPrefix(e.Text("message"), what) && announced[what] == 0 {
 						announced[what] = day

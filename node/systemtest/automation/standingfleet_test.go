@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
@@ -27,8 +28,6 @@ type standingFleet struct {
 }
 
 const (
-	oneDay = 24 * time.Hour
-
 	jobDocument = `{"schemaVersion": "2.2", "mainSteps": [{"action": "aws:runShellScript", "name": "job", "inputs": {"runCommand": ["true"]}}]}`
 	jobRunbook  = `schemaVersion: "0.3"
 followDocuments: true
@@ -50,7 +49,7 @@ var (
 
 func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 	t.Helper()
-	withState(t, 1, 2, simulationOptions{}, func(s *stateFleet) {
+	withState(t, 1, 2, sim.Options{}, func(s *stateFleet) {
 		f := &standingFleet{stateFleet: s}
 		f.sharedScripts = true
 		f.label("n2", "env=prod", "zone=a", "role=web")
@@ -65,8 +64,8 @@ func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 		testcheck.NoError(t, err)
 		recipients := []string{key.Recipient().String()}
 		f.keep(fleet.RecordingPolicyType, "recording", fleet.RecordingPolicy{Labels: production[0].Labels, Auditors: recipients})
-		f.call("ScheduleBackup", map[string]any{
-			"Name": "backup", "Schedule": "cron(0 4 1 * ? *)", "Directory": f.t.TempDir(), "Keep": 1, "Recipients": recipients, "Owner": "archiver",
+		f.Call("ScheduleBackup", map[string]any{
+			"Name": "backup", "Schedule": "cron(0 4 1 * ? *)", "Directory": f.T.TempDir(), "Keep": 1, "Recipients": recipients, "Owner": "archiver",
 		}, nil)
 		time.Sleep(2 * time.Minute)
 		test(f)
@@ -75,7 +74,7 @@ func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 
 // keepOwned stores the definitions that svc owns.
 func (f *standingFleet) keepOwned() {
-	f.t.Helper()
+	f.T.Helper()
 	pins := f.keepWindow("")
 	f.keep(fleet.AssociationType, "association", fleet.Association{Document: "job", Pinned: pins, Targets: production, Schedule: "rate(300 days)"})
 	f.keep(fleet.RunbookType, "runbook", jobRunbook)
@@ -84,7 +83,7 @@ func (f *standingFleet) keepOwned() {
 }
 
 func (f *standingFleet) keepWindow(end string) map[string]fleet.DocumentPin {
-	f.t.Helper()
+	f.T.Helper()
 	job := f.store().Newest("Document", "job")
 	pins := map[string]fleet.DocumentPin{"job": {Version: job.N, SHA256: job.Content.String()}}
 	f.keep(fleet.WindowType, "window", fleet.Window{
@@ -95,27 +94,27 @@ func (f *standingFleet) keepWindow(end string) map[string]fleet.DocumentPin {
 
 // change previews a change, checks that this changed nothing, and makes it.
 func (f *standingFleet) change(do func(context.Context, *client.Client) error) {
-	f.t.Helper()
-	c := f.client()
+	f.T.Helper()
+	c := f.Client()
 	defer c.Close()
-	testcheck.NoError(f.t, do(client.WithReviewer(f.t.Context(), func(ctx context.Context, c *client.Client, changes []fleet.ProposedChange) error {
+	testcheck.NoError(f.T, do(client.WithReviewer(f.T.Context(), func(ctx context.Context, c *client.Client, changes []fleet.ProposedChange) error {
 		var result fleet.PreviewChangesResult
 		before := f.store().Nonces()
 		err := ops.PreviewChanges.Call(ctx, c, fleet.PreviewChangesRequest{Changes: changes, Check: true}, &result)
 		if f.previewed = append(f.previewed, result.Consequences...); len(f.store().Nonces()) > len(before) {
-			f.t.Errorf("the preview of %s changed the state", changes[0].Operation)
+			f.T.Errorf("the preview of %s changed the state", changes[0].Operation)
 		}
 		return err
 	}), c))
 }
 
 func (f *standingFleet) request(operation string, req any) {
-	f.t.Helper()
+	f.T.Helper()
 	f.change(func(ctx context.Context, c *client.Client) error { return c.Call(ctx, operation, req, nil) })
 }
 
 func (f *standingFleet) redefine(typ string, item fleet.DefineItem, content []byte) {
-	f.t.Helper()
+	f.T.Helper()
 	item.Expect = f.version(typ, item.Name)
 	f.change(func(ctx context.Context, c *client.Client) error {
 		_, err := c.Define(ctx, typ, []client.Change{{DefineItem: item, Content: content}})
@@ -125,9 +124,9 @@ func (f *standingFleet) redefine(typ string, item fleet.DefineItem, content []by
 
 // keep stores a text, or the JSON of a value.
 func (f *standingFleet) keep(typ, name string, value any) {
-	f.t.Helper()
+	f.T.Helper()
 	content, err := json.Marshal(value)
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 	if text, ok := value.(string); ok {
 		content = []byte(text)
 	}
@@ -139,12 +138,12 @@ func (f *standingFleet) keep(typ, name string, value any) {
 }
 
 func (f *standingFleet) drop(typ, name string) {
-	f.t.Helper()
+	f.T.Helper()
 	f.redefine(typ, fleet.DefineItem{Name: name, Remove: true}, nil)
 }
 
 func (f *standingFleet) setPaused(paused bool) {
-	f.t.Helper()
+	f.T.Helper()
 	for _, typ := range []string{fleet.WindowType, fleet.AssociationType, fleet.RunbookType} {
 		name := strings.ToLower(typ)
 		move := fleet.LabelMove{Label: fleet.PausedLabel, From: f.version(typ, name)}
@@ -156,23 +155,23 @@ func (f *standingFleet) setPaused(paused bool) {
 }
 
 func (f *standingFleet) role(name string, rules ...fleet.AccessRule) {
-	f.t.Helper()
+	f.T.Helper()
 	f.keep(fleet.RoleType, name, fleet.AccessRole{Rules: rules})
 }
 
 // account creates or changes a service account. A life of 0 is unlimited.
 func (f *standingFleet) account(name, role string, life time.Duration) {
-	f.t.Helper()
+	f.T.Helper()
 	req := map[string]any{"Name": name, "May": []string{}, "Roles": []string{role}, "Service": f.store().Operator(fleet.OperatorName(name)) == nil}
 	if life != 0 {
-		req["Until"] = f.now().Add(life).Unix()
+		req["Until"] = f.Now().Add(life).Unix()
 	}
 	f.request("PutOperator", req)
 }
 
 func (f *standingFleet) label(host string, labels ...string) {
-	f.t.Helper()
-	req := ssm.AddTagsToResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(f.nodes[host].ID())}
+	f.T.Helper()
+	req := ssm.AddTagsToResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(f.Nodes[host].ID())}
 	for _, l := range labels {
 		key, value, _ := strings.Cut(l, "=")
 		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: value})
@@ -182,20 +181,20 @@ func (f *standingFleet) label(host string, labels ...string) {
 
 func (f *standingFleet) newKey() (identity.PrivateKey, []byte) {
 	key, err := identity.GenerateKey()
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 	public := key.Public()
 	return key, public[:]
 }
 
 func (f *standingFleet) lease(name string, life time.Duration) {
-	f.t.Helper()
+	f.T.Helper()
 	_, public := f.newKey()
-	f.request("CreateLease", fleet.CreateLeaseRequest{Name: name, PublicKey: public, May: []string{"SendCommand"}, Until: f.now().Add(life).Unix()})
+	f.request("CreateLease", fleet.CreateLeaseRequest{Name: name, PublicKey: public, May: []string{"SendCommand"}, Until: f.Now().Add(life).Unix()})
 }
 
 // warnings returns "CODE SUBJECT" of all warnings but OneVoter. Metrics must have the same.
 func (f *standingFleet) warnings() []string {
-	f.t.Helper()
+	f.T.Helper()
 	brief := func(all []fleet.Warning) (lines []string) {
 		for _, w := range all {
 			if w.Code != "OneVoter" {
@@ -206,17 +205,17 @@ func (f *standingFleet) warnings() []string {
 		return lines
 	}
 	var status fleet.GetStatusResult
-	f.call("GetStatus", fleet.GetStatusRequest{}, &status)
-	if local := f.nodes["n1"].LocalWarnings(f.t.Context()).Warnings; !slices.Equal(brief(local), brief(status.Warnings)) {
-		f.t.Errorf("status has %v, but the source of metrics has %v", status.Warnings, local)
+	f.Call("GetStatus", fleet.GetStatusRequest{}, &status)
+	if local := f.Nodes["n1"].LocalWarnings(f.T.Context()).Warnings; !slices.Equal(brief(local), brief(status.Warnings)) {
+		f.T.Errorf("status has %v, but the source of metrics has %v", status.Warnings, local)
 	}
 	return brief(status.Warnings)
 }
 
 // warningEvents returns "STATUS CODE" of the events since a time.
 func (f *standingFleet) warningEvents(since time.Time) (lines []string) {
-	f.t.Helper()
-	for _, e := range f.pastEvents(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"warning"}}) {
+	f.T.Helper()
+	for _, e := range f.Events(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"warning"}}) {
 		lines = append(lines, e.Text("status")+" "+e.Text("code"))
 	}
 	slices.Sort(lines)

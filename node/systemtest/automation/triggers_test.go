@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
 	"fleet/node/spec/policy"
@@ -30,7 +31,7 @@ type triggerFleet struct{ *findingsFleet }
 
 func withTriggers(t *testing.T, test func(t *testing.T, f *triggerFleet)) {
 	t.Helper()
-	withState(t, 3, 2, simulationOptions{}, func(s *stateFleet) { test(s.t, &triggerFleet{&findingsFleet{stateFleet: s}}) })
+	withState(t, 3, 2, sim.Options{}, func(s *stateFleet) { test(s.T, &triggerFleet{&findingsFleet{stateFleet: s}}) })
 }
 
 const (
@@ -47,8 +48,8 @@ func scriptStep(host, script string) string {
 
 // putRunbook stores a runbook with one step, whose trigger sets the parameter Subject.
 func (f *triggerFleet) putRunbook(name, pattern, subject, step string, perHour int) {
-	f.t.Helper()
-	f.define(fleet.RunbookType, triggeredRunbook(name, pattern, subject, step, perHour))
+	f.T.Helper()
+	f.Define(fleet.RunbookType, triggeredRunbook(name, pattern, subject, step, perHour))
 }
 
 func triggeredRunbook(name, pattern, subject, step string, perHour int) client.Change {
@@ -64,34 +65,34 @@ mainSteps:
 }
 
 func (f *triggerFleet) putParameters(names ...string) {
-	f.t.Helper()
+	f.T.Helper()
 	var changes []client.Change
 	for _, name := range names {
 		item := fleet.DefineItem{Name: name, Expect: f.version(definition.Parameter, name), Attributes: map[string]string{"Type": "String"}}
 		changes = append(changes, client.Change{DefineItem: item, Content: []byte("value")})
 	}
-	f.define(definition.Parameter, changes...)
+	f.Define(definition.Parameter, changes...)
 }
 
 func (f *triggerFleet) pauseRunbook(name string, from, to uint32) {
-	f.t.Helper()
-	f.define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: 1, Labels: []fleet.LabelMove{{Label: fleet.PausedLabel, From: from, To: to}}}})
+	f.T.Helper()
+	f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: 1, Labels: []fleet.LabelMove{{Label: fleet.PausedLabel, From: from, To: to}}}})
 }
 
 func (f *triggerFleet) sendScript(host, script string) fleet.CommandID {
-	f.t.Helper()
+	f.T.Helper()
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	var sent ssm.SendCommandResult
-	f.call("SendCommand", ssm.SendCommandRequest{
+	f.Call("SendCommand", ssm.SendCommandRequest{
 		DocumentName: "AWS-RunShellScript", DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
-		InstanceIds: []string{string(f.id(host))}, Parameters: map[string][]string{"commands": {script}}, TimeoutSeconds: 30,
+		InstanceIds: []string{string(f.ID(host))}, Parameters: map[string][]string{"commands": {script}}, TimeoutSeconds: 30,
 	}, &sent)
 	return fleet.CommandID(sent.Command.CommandId)
 }
 
 // expectRuns requires exactly these runs, oldest first, each as its status and Subject.
 func (f *triggerFleet) expectRuns(when, name string, want ...string) {
-	f.t.Helper()
+	f.T.Helper()
 	store := f.store()
 	runs := store.ExecutionsOf(fleet.RunbookType, name)
 	slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
@@ -113,15 +114,15 @@ func (f *triggerFleet) expectRuns(when, name string, want ...string) {
 		got, reasons = append(got, text), append(reasons, e.Reason)
 	}
 	if !slices.Equal(got, want) {
-		f.t.Errorf("%s: %s has the runs %q, want %q; reasons: %q", when, name, got, want, reasons)
+		f.T.Errorf("%s: %s has the runs %q, want %q; reasons: %q", when, name, got, want, reasons)
 	}
 }
 
 func (f *triggerFleet) replaceLeader() {
-	old := f.leader()
-	f.crash(old)
-	f.awaitLeader(old)
-	f.start(old)
+	old := f.Leader()
+	f.Crash(old)
+	f.AwaitLeaderOtherThan(old)
+	f.Start(old)
 	time.Sleep(15 * time.Second)
 }
 
@@ -141,10 +142,10 @@ func TestTriggersStartRunbooks(t *testing.T) {
 		f.putRunbook("paused", onParameter, "$.detail.name", sleepStep, 10)
 		f.pauseRunbook("paused", 0, 1)
 
-		admin := f.client()
-		f.putRole(admin, "reader", fleet.AccessRule{Operations: []string{"DefineRunbook"}}, fleet.AccessRule{Operations: []string{policy.Read}, Paths: []string{"/p07"}})
-		reader := f.newPrincipal("reader", func(public []byte) {
-			f.mustCall(admin, "PutOperator", fleet.PutOperatorRequest{Name: "reader", PublicKey: public, Roles: []string{"reader"}}, nil)
+		admin := f.Client()
+		f.PutRole(admin, "reader", fleet.AccessRule{Operations: []string{"DefineRunbook"}}, fleet.AccessRule{Operations: []string{policy.Read}, Paths: []string{"/p07"}})
+		reader := f.NewPrincipal("reader", func(public []byte) {
+			f.CallWith(admin, "PutOperator", fleet.PutOperatorRequest{Name: "reader", PublicKey: public, Roles: []string{"reader"}}, nil)
 		})
 		_, err := reader.Define(t.Context(), fleet.RunbookType, []client.Change{triggeredRunbook("confined", onParameter, "$.detail.name", sleepStep, 10)})
 		reader.Close()
@@ -174,19 +175,19 @@ func TestTriggersStartRunbooks(t *testing.T) {
 			if here, all := f.count("n4", "repair"), f.count("", "repair"); here != 1 || all != 1 {
 				t.Errorf("%s: the repair ran %d times, %d of them on n4", when, all, here)
 			}
-			if got, want := f.warning(warning.TriggerRateLimited.Code), "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); it skips further events without a record"; got != want {
+			if got, want := f.Warning(warning.TriggerRateLimited.Code), "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); it skips further events without a record"; got != want {
 				t.Errorf("%s: got the warning %q, want %q", when, got, want)
 			}
 		}
 		expect("at first")
-		if !bytes.Contains(f.trailFiles(f.awaitLeader("")), []byte(fleet.ActionEventCovered)) {
+		if !bytes.Contains(f.AuditLines(f.AwaitLeader()), []byte(fleet.ActionEventCovered)) {
 			t.Error("the audit trail has no record of the events that an open run covered")
 		}
 		f.replaceLeader()
 		expect("with a new leader")
 
 		f.skip(61 * time.Minute)
-		if got := f.warning(warning.TriggerRateLimited.Code); got != "" {
+		if got := f.Warning(warning.TriggerRateLimited.Code); got != "" {
 			t.Errorf("after an hour: %s", got)
 		}
 		f.putParameters("/later")
@@ -198,51 +199,51 @@ func TestTriggersStartRunbooks(t *testing.T) {
 }
 
 // forge commits an entry as the leader, and returns the number of its first audit line.
-func (f *triggerFleet) forge(body func(leader *Node, stamp int64) entry.Body) uint64 {
-	f.t.Helper()
-	leader, line := f.nodes[f.leader()], f.store().Audit().Seq+1
-	m := leader.voter.Load()
-	answer, err := m.Propose(f.t.Context(), body(leader, m.Stamp().UnixNano()))
-	testcheck.NoError(f.t, cmp.Or(err, answer.Err))
+func (f *triggerFleet) forge(body func(leader *sim.Node, stamp int64) entry.Body) uint64 {
+	f.T.Helper()
+	leader, line := f.Nodes[f.Leader()], f.store().Audit().Seq+1
+	m := leader.Voter()
+	answer, err := m.Propose(f.T.Context(), body(leader, m.Stamp().UnixNano()))
+	testcheck.NoError(f.T, cmp.Or(err, answer.Err))
 	return line
 }
 
 func (f *triggerFleet) forgeNote(a fleet.Activity, host string) uint64 {
-	f.t.Helper()
-	a.Kind, a.Hosts = fleet.AuditEvent, raftfsm.AuditHosts(f.store().View, f.id(host))
-	return f.forge(func(leader *Node, stamp int64) entry.Body {
+	f.T.Helper()
+	a.Kind, a.Hosts = fleet.AuditEvent, raftfsm.AuditHosts(f.store().View, f.ID(host))
+	return f.forge(func(leader *sim.Node, stamp int64) entry.Body {
 		return &entry.Notes{Stamp: stamp, Voter: leader.ID(), Notes: []entry.Note{{At: stamp, Activity: a}}}
 	})
 }
 
 func (f *triggerFleet) forgeResult(id fleet.CommandID, row fleet.Invocation) uint64 {
-	f.t.Helper()
-	defer time.Sleep(2 * runTime) // the host still runs the command
-	return f.forge(func(_ *Node, stamp int64) entry.Body {
+	f.T.Helper()
+	defer time.Sleep(2 * sim.RunTime) // the host still runs the command
+	return f.forge(func(_ *sim.Node, stamp int64) entry.Body {
 		return &entry.Results{Stamp: stamp, Command: id, Attempt: 1, Rows: []fleet.Invocation{row}}
 	})
 }
 
 // startScript stores a runbook that runs a script on n4, and starts it by hand.
 func (f *triggerFleet) startScript(name, script string) (id string) {
-	f.t.Helper()
+	f.T.Helper()
 	text := "schemaVersion: '0.3'\nmainSteps:\n  - " + scriptStep("n4", script)
-	f.define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte(text)})
+	f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte(text)})
 	var started fleet.SignalExecutionResult
-	f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)
+	f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)
 	return started.ExecutionId
 }
 
 // expectRefusal asks each other voter to sign the run of an event, as a stolen leader would.
 func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
-	f.t.Helper()
-	leader := f.nodes[f.leader()]
-	m := leader.voter.Load()
+	f.T.Helper()
+	leader := f.Nodes[f.Leader()]
+	m := leader.Voter()
 	for _, voter := range m.OtherVoters() {
 		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.Member.FSM.Applied()}
-		_, err := rpc.MethodDerive.Call(f.t.Context(), m.Member.RPC, rpc.QuorumHost(voter), req)
+		_, err := rpc.MethodDerive.Call(f.T.Context(), m.Member.RPC, rpc.QuorumHost(voter), req)
 		if err == nil || !strings.Contains(err.Error(), reason) {
-			f.t.Errorf("%+v: got %v, want %q", key, err, reason)
+			f.T.Errorf("%+v: got %v, want %q", key, err, reason)
 		}
 	}
 }
@@ -284,7 +285,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		refused("failure", result+1, "n4 did not sign its result") // the next audit line records the end of the command
 		refused("unreached", f.forgeResult(f.sendScript("n4", "good"), unreached), "has not seen n4 offline")
 		manual := f.startScript("forged", "good")
-		f.forgeResult(f.firstCommand(manual), failed)
+		f.forgeResult(firstCommand(f.Fleet, manual), failed)
 		refused("run", f.store().Audit().Seq, "n4 did not sign its result")
 
 		f.putParameters("/real")
@@ -302,11 +303,11 @@ func TestVotersConfirmEvents(t *testing.T) {
 		for _, name := range []string{"presence", "finding", "failure", "unreached", "run", "warning"} {
 			f.expectRuns("after the forgeries", name)
 		}
-		if got, want := messageOf(f.nodes[f.leader()].statusReport.HostWarnings(), warning.TriggerUnconfirmed.Code), "an event did not start runbook finding: this voter "+unseen; got != want {
+		if got, want := sim.WarningMessage(f.Nodes[f.Leader()].StatusReport.HostWarnings(), warning.TriggerUnconfirmed.Code), "an event did not start runbook finding: this voter "+unseen; got != want {
 			t.Errorf("got the warning %q, want %q", got, want)
 		}
 
-		f.crash("n5")
+		f.Crash("n5")
 		f.sendScript("n5", "good")
 		f.startScript("real", "bad")
 		f.reportPackage("n4", "other")
@@ -319,7 +320,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		refused("finding", f.forgeNote(finding(findingspec.NonCompliant, "", "HIGH"), "n4"), "already reported")
 		refused("finding", f.forgeNote(finding(findingspec.NonCompliant, "", "CRITICAL"), "n4"), "a different finding")
 
-		f.start("n5")
+		f.Start("n5")
 		f.reportPackage("n4", "agent")
 		time.Sleep(80 * time.Second)
 		f.expectRuns("real recoveries", "presence", "Success Lost", "Success Back")

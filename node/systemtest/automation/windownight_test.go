@@ -1,4 +1,4 @@
-package node
+package automation
 
 import (
 	"math/rand/v2"
@@ -10,70 +10,71 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 )
 
 // isolateAt isolates the leader when the nth execution record from now reaches a failpoint,
 // and returns the leader's name.
-func (f *windowFleet) isolateAt(point failpoint.Point, n int32) string {
-	f.t.Helper()
+func isolateAt(f *sim.Fleet, point failpoint.Point, n int32) string {
+	f.T.Helper()
 	var count atomic.Int32
 	struck := make(chan string, 1)
-	f.onFailpoint(func(name string, p failpoint.Point, id fleet.CommandID) {
+	f.OnFailpoint(func(name string, p failpoint.Point, id fleet.CommandID) {
 		if p == point && id == "" && count.Add(1) == n {
-			f.net.Isolate(f.hosts[name])
+			f.Net.Isolate(f.Hosts[name])
 			struck <- name
 		}
 	})
-	defer f.onFailpoint(nil)
+	defer f.OnFailpoint(nil)
 	select {
 	case name := <-struck:
 		return name
 	case <-time.After(3 * time.Minute):
-		f.t.Fatalf("record %d did not reach %s", n, point)
+		f.T.Fatalf("record %d did not reach %s", n, point)
 		return ""
 	}
 }
 
 // replaceLeader waits until an isolated leader is replaced, and brings it back, perhaps restarted.
-func (f *windowFleet) replaceLeader(r *rand.Rand, old string) {
+func replaceLeader(f *sim.Fleet, r *rand.Rand, old string) {
 	restart := r.IntN(2) == 0
 	if restart {
-		f.crash(old)
+		f.Crash(old)
 	}
-	f.awaitLeader(old)
+	f.AwaitLeaderOtherThan(old)
 	time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
-	f.net.HealAll()
+	f.Net.HealAll()
 	if restart {
-		f.start(old)
+		f.Start(old)
 	}
 }
 
 // expectOnEveryHost requires that every host that is up ran every task of a run. A host that was
 // restarted at that moment may report Interrupted instead.
-func (f *windowFleet) expectOnEveryHost(id string) fleet.ExecutionView {
-	f.t.Helper()
-	run := f.ended(id)
+func expectOnEveryHost(f *sim.Fleet, id string) fleet.ExecutionView {
+	f.T.Helper()
+	run := awaitRunEnd(f, id)
 	tasks := map[string]int{}
 	for _, step := range run.Steps {
 		if step.CommandId == "" {
-			f.t.Fatalf("a step sent no command: %+v", run)
+			f.T.Fatalf("a step sent no command: %+v", run)
 		}
-		_, states := f.await(step.CommandId)
+		_, states := f.AwaitCommand(step.CommandId)
 		tasks[step.Task] += len(states)
 		for name, s := range states {
-			if s != fleet.Interrupted && (s != fleet.Success || f.ran(step.CommandId, name) != 1) {
-				f.t.Errorf("task %s is %s on %s: %+v", step.Task, s, name, run)
+			if s != fleet.Interrupted && (s != fleet.Success || f.TimesRun(step.CommandId, name) != 1) {
+				f.T.Errorf("task %s is %s on %s: %+v", step.Task, s, name, run)
 			}
 		}
 	}
 	for task, hosts := range tasks {
-		if hosts != len(f.nodes) {
-			f.t.Errorf("task %s was sent to %d hosts: %+v", task, hosts, run)
+		if hosts != len(f.Nodes) {
+			f.T.Errorf("task %s was sent to %d hosts: %+v", task, hosts, run)
 		}
 	}
 	if len(tasks) == 0 {
-		f.t.Errorf("nothing ran: %+v", run)
+		f.T.Errorf("nothing ran: %+v", run)
 	}
 	return run
 }
@@ -83,17 +84,17 @@ func (f *windowFleet) expectOnEveryHost(id string) fleet.ExecutionView {
 func TestWindowsThroughANight(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
-	r := seeded(t)
-	withWindows(t, 3, 2, simulationOptions{}, func(f *windowFleet) {
-		t, windows := f.t, []string{"canary", "paced"}
-		f.put("canary", hourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
-		f.put("paced", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "3"}, fleet.WindowTask{Name: "second"}))
+	r := sim.Random(t)
+	sim.Run(t, 3, 2, sim.Options{}, func(f *sim.Fleet) {
+		t, windows := f.T, []string{"canary", "paced"}
+		f.CreateWindow("canary", sim.HourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
+		f.CreateWindow("paced", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "3"}, fleet.WindowTask{Name: "second"}))
 		hour := 0
 		around := func(offset time.Duration) func() string {
 			return func() string {
-				f.sleepUntil(f.hour(hour).Add(offset))
-				leader := f.awaitLeader("")
-				f.net.Isolate(f.hosts[leader])
+				f.SleepUntil(f.Hour(hour).Add(offset))
+				leader := f.AwaitLeader()
+				f.Net.Isolate(f.Hosts[leader])
 				return leader
 			}
 		}
@@ -104,75 +105,75 @@ func TestWindowsThroughANight(t *testing.T) {
 		}{
 			{"before the due time", around(-time.Duration(r.IntN(2000)) * time.Millisecond)},
 			{"while it asks for a signature", around(time.Duration(r.IntN(4000)) * time.Microsecond)},
-			{"between signature and commit", func() string { return f.isolateAt(failpoint.Propose, 1+r.Int32N(2)) }},
-			{"after the commit", func() string { return f.isolateAt(failpoint.Committed, 1+r.Int32N(2)) }},
-			{"between steps", func() string { return f.isolateAt(failpoint.Propose, 3) }},
-			{"at a later record", func() string { return f.isolateAt(failpoint.Committed, 3+r.Int32N(3)) }},
+			{"between signature and commit", func() string { return isolateAt(f, failpoint.Propose, 1+r.Int32N(2)) }},
+			{"after the commit", func() string { return isolateAt(f, failpoint.Committed, 1+r.Int32N(2)) }},
+			{"between steps", func() string { return isolateAt(f, failpoint.Propose, 3) }},
+			{"at a later record", func() string { return isolateAt(f, failpoint.Committed, 3+r.Int32N(3)) }},
 		} {
 			hour++
-			f.approach(hour)
-			f.replaceLeader(r, fault.isolate())
+			f.JumpBeforeHour(hour)
+			replaceLeader(f, r, fault.isolate())
 			for _, name := range windows {
-				run := f.expectOnEveryHost(f.runID(name, hour))
-				t.Logf("%02d:00 leader lost %s: %s %s after %s", hour, fault.when, name, run.Status, timeOf(run.Ended).Sub(f.hour(hour)).Round(time.Second))
+				run := expectOnEveryHost(f, scheduledRunID(f, name, hour))
+				t.Logf("%02d:00 leader lost %s: %s %s after %s", hour, fault.when, name, run.Status, sim.TimeOf(run.Ended).Sub(f.Hour(hour)).Round(time.Second))
 			}
 		}
 
 		loseQuorum := func() {
-			f.crash("n1")
-			f.crash("n2")
+			f.Crash("n1")
+			f.Crash("n2")
 			time.Sleep(5 * time.Second)
 		}
 		regainQuorum := func(until time.Time) {
-			f.jumpTo(until)
-			f.start("n1")
-			f.start("n2")
+			f.JumpTo(until)
+			f.Start("n1")
+			f.Start("n2")
 		}
 		loseQuorum()
-		f.jumpTo(f.hour(7).Add(5 * time.Minute))
-		if got := messageOf(f.nodes["n3"].LocalStatus().Warnings, warning.WindowStuck.Code); !strings.Contains(got, "its scheduled time has passed") {
+		f.JumpTo(f.Hour(7).Add(5 * time.Minute))
+		if got := sim.WarningMessage(f.Nodes["n3"].LocalStatus().Warnings, warning.WindowStuck.Code); !strings.Contains(got, "its scheduled time has passed") {
 			t.Errorf("warning on a voter that does not lead: %q", got)
 		}
-		regainQuorum(f.hour(8).Add(45 * time.Minute))
+		regainQuorum(f.Hour(8).Add(45 * time.Minute))
 		for _, name := range windows {
-			run := f.expect(f.runID(name, 8), fleet.ExecutionMissed, "also covers the run before it")
+			run := expectRun(f, scheduledRunID(f, name, 8), fleet.ExecutionMissed, "also covers the run before it")
 			if !strings.HasSuffix(run.Reason, "the fleet had no quorum, or the clocks were changed") {
 				t.Errorf("reason for a missed run: %s", run.Reason)
 			}
 			t.Logf("07:00 and 08:00 without a quorum: %s %s: %s", name, run.Status, run.Reason)
 		}
-		if got := f.warning(warning.WindowMissed.Code); !strings.Contains(got, "window canary missed its last run") {
+		if got := f.Warning(warning.WindowMissed.Code); !strings.Contains(got, "window canary missed its last run") {
 			t.Errorf("warning after a missed run: %q", got)
 		}
 
 		loseQuorum()
-		regainQuorum(f.hour(9).Add(20 * time.Minute))
+		regainQuorum(f.Hour(9).Add(20 * time.Minute))
 		for _, name := range windows {
-			run := f.expectOnEveryHost(f.runID(name, 9))
-			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, timeOf(run.Started).Sub(f.hour(9)).Round(time.Second))
+			run := expectOnEveryHost(f, scheduledRunID(f, name, 9))
+			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, sim.TimeOf(run.Started).Sub(f.Hour(9)).Round(time.Second))
 		}
-		if got := f.warning(warning.WindowMissed.Code); got != "" {
+		if got := f.Warning(warning.WindowMissed.Code); got != "" {
 			t.Errorf("warning after a late run: %q", got)
 		}
 
 		// The first step is committed, but no host gets it before the cutoff.
-		f.approach(10)
-		f.isolateAt(failpoint.Committed, 1)
+		f.JumpBeforeHour(10)
+		isolateAt(f, failpoint.Committed, 1)
 		loseQuorum()
-		regainQuorum(f.hour(10).Add(31 * time.Minute))
-		f.net.HealAll()
-		f.expect(f.runID("paced", 10), fleet.ExecutionMissed, "")
-		run := f.ended(f.runID("canary", 10))
-		if run.Status == fleet.ExecutionSuccess || len(run.Steps) == 0 || f.begun(run.Steps[0].CommandId) > 0 {
+		regainQuorum(f.Hour(10).Add(31 * time.Minute))
+		f.Net.HealAll()
+		expectRun(f, scheduledRunID(f, "paced", 10), fleet.ExecutionMissed, "")
+		run := awaitRunEnd(f, scheduledRunID(f, "canary", 10))
+		if run.Status == fleet.ExecutionSuccess || len(run.Steps) == 0 || f.TotalRuns(run.Steps[0].CommandId) > 0 {
 			t.Errorf("a run that was interrupted until after the cutoff: %+v", run)
 		}
 		t.Logf("10:00 quorum lost after the first commit until 10:31: canary %s: %s", run.Status, run.Reason)
 
 		for _, name := range windows {
-			if runs := f.history(name); len(runs) != 9 {
+			if runs := f.Executions(name); len(runs) != 9 {
 				t.Errorf("%s has %d records for 10 hours, want 9: %+v", name, len(runs), runs)
 			}
 		}
-		t.Logf("%d processes, each once", f.checkNothingElseRan())
+		t.Logf("%d processes, each once", checkNothingElseRan(f))
 	})
 }

@@ -1,11 +1,9 @@
-package node
+package automation
 
 import (
 	"bytes"
 	"context"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -15,66 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
+	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/operator/backups"
+	"fleet/node/sim"
 )
-
-// backup writes a backup file, and reads it back.
-func (f *windowFleet) backup() (*backup.Backup, *backups.Info) {
-	f.t.Helper()
-	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	c, path := f.client(), filepath.Join(f.t.TempDir(), "backup")
-	defer c.Close()
-	info, err := backups.Create(f.t.Context(), c, f.cred, path, backups.Extras{}, []age.Recipient{key.Recipient()}, f.now())
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	file, err := os.ReadFile(path)
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	b, err := backup.Read(bytes.NewReader(file), key)
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	return b, info
-}
-
-// restore restores a backup on a host, after the voters were lost.
-func (f *windowFleet) restore(b *backup.Backup, on string) {
-	f.t.Helper()
-	f.restoreWith(on, enrollment.RestoreOptions{Backup: b}, false)
-}
-
-func (f *windowFleet) restoreWith(on string, o enrollment.RestoreOptions, pause bool) {
-	f.t.Helper()
-	f.crash(on)
-	o.File, o.Root = f.rootKey()
-	o.DataDir, o.Now, o.Dial = f.data(on), f.clock(on), f.hosts[on].DialContext
-	o.Confirm = func(r *enrollment.Recoverable) error { r.AutomationPaused = pause; return nil }
-	if _, err := enrollment.RestoreFleet(f.t.Context(), o); err != nil {
-		f.t.Fatal(err)
-	}
-	f.cred.Addresses = []string{f.addr(on)}
-	f.start(on)
-}
-
-// changeVoters signs and applies a change of the quorum.
-func (f *windowFleet) changeVoters(plan func(*client.Client) *fleet.ChangeQuorumRequest) {
-	f.t.Helper()
-	c := f.client()
-	defer c.Close()
-	f.mustChange(c, plan(c))
-}
 
 // TestWindowsAfterRestore restores a backup that is older than what the hosts have run. The
 // backup also holds a run of a removed window that a former voter signed.
@@ -83,63 +27,61 @@ func TestWindowsAfterRestore(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before a run", "during a run"} {
 		t.Run(when, func(t *testing.T) {
-			withWindows(t, 1, 3, simulationOptions{}, func(f *windowFleet) {
-				t := f.t
-				f.put("removed", hourlyWindow(fleet.WindowTask{Name: "only"}))
+			sim.Run(t, 1, 3, sim.Options{}, func(f *sim.Fleet) {
+				t := f.T
+				f.CreateWindow("removed", sim.HourlyWindow(fleet.WindowTask{Name: "only"}))
 				var started fleet.SignalExecutionResult
-				f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "removed"}, &started)
-				f.expectOnEveryHost(started.ExecutionId)
-				f.remove(fleet.WindowType, "removed")
-				f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
-				f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n1", "n2", false) })
-				f.wait(time.Minute, "n2 is the voter", f.votes("n2"))
-				history := f.history("removed")
+				f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "removed"}, &started)
+				expectOnEveryHost(f, started.ExecutionId)
+				removeDefinition(f, fleet.WindowType, "removed")
+				f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
+				f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.PlanReplacement(c, "n1", "n2", false) })
+				f.Await(time.Minute, "n2 is the voter", f.VotersAre("n2"))
+				history := f.Executions("removed")
 
-				w := hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
-				w.Targets[0].ExcludeIds = []fleet.NodeID{f.id("n2")}
-				f.put("w", w)
-				f.define(fleet.FreezeType, client.Change{
+				w := sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
+				w.Targets[0].ExcludeIds = []fleet.NodeID{f.ID("n2")}
+				f.CreateWindow("w", w)
+				f.Define(fleet.FreezeType, client.Change{
 					DefineItem: fleet.DefineItem{Name: "later"}, Content: []byte(`{"Periods":[{"From":"2001-01-01T00:00:00Z","Until":"2001-01-02T00:00:00Z"}]}`),
 				})
-				f.approach(1)
-				id := f.runID("w", 1)
+				f.JumpBeforeHour(1)
+				id := scheduledRunID(f, "w", 1)
 				if when == "during a run" {
-					command := f.firstCommand(id)
-					f.until("two hosts start", func() bool { return f.begun(command) == 2 })
+					command := firstCommand(f, id)
+					f.Await(10*time.Minute, "two hosts start", func() bool { return f.TotalRuns(command) == 2 })
 				}
-				b, info := f.backup()
+				b, info := f.Backup()
 				if info.Windows != 1 || info.Freezes != 1 {
 					t.Errorf("the backup counts %d windows and %d freezes, want one of each", info.Windows, info.Freezes)
 				}
-				f.expect(id, fleet.ExecutionSuccess, "")
-				processes := f.checkNothingElseRan()
+				expectRun(f, id, fleet.ExecutionSuccess, "")
+				processes := checkNothingElseRan(f)
 
-				f.crash("n2")
-				f.restore(b, "n3")
+				f.Crash("n2")
+				f.Restore(b, "n3")
 				if when == "during a run" {
-					run := f.awaitRecord(id, func(e *fleet.Execution) bool { return !e.Open() })
+					run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
 					if run.Status != fleet.ExecutionFailed || !strings.Contains(run.Reason, "the fleet was restored") || run.Hosts.Failed == 0 {
 						t.Errorf("the interrupted run: %+v", run)
 					}
 					t.Logf("%s: %s", run.Status, run.Reason)
 				} else {
-					f.expectOnEveryHost(id) // the hosts answer from their journals
+					expectOnEveryHost(f, id) // the hosts answer from their journals
 				}
-				if got := f.history("removed"); !reflect.DeepEqual(got, history) {
+				if got := f.Executions("removed"); !reflect.DeepEqual(got, history) {
 					t.Errorf("history after the restore: %+v, want %+v", got, history)
 				}
-				f.approach(2)
-				f.expectOnEveryHost(f.runID("w", 2))
-				f.mu.Lock()
+				f.JumpBeforeHour(2)
+				expectOnEveryHost(f, scheduledRunID(f, "w", 2))
 				total := 0
-				for _, n := range f.runs {
+				for _, n := range f.AllRuns() {
 					total += n
 				}
-				f.mu.Unlock()
-				if want := processes + 2*len(f.nodes); total != want {
+				if want := processes + 2*len(f.Nodes); total != want {
 					t.Errorf("%d processes ran, want %d", total, want)
 				}
-				f.backup() // the restored state passes verification too
+				f.Backup() // the restored state passes verification too
 			})
 		})
 	}
@@ -162,45 +104,45 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 func TestVotersChangeDuringARun(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 1, 3, simulationOptions{}, func(f *windowFleet) {
-		f.setRunTime(10 * time.Second)
-		f.put("w", hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
+	sim.Run(t, 1, 3, sim.Options{}, func(f *sim.Fleet) {
+		f.SetRunTime(10 * time.Second)
+		f.CreateWindow("w", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
 		during := func(plan func(*client.Client, string) *fleet.ChangeQuorumRequest) string {
 			var started fleet.SignalExecutionResult
-			f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "w"}, &started)
-			command := f.firstCommand(started.ExecutionId)
-			f.until("two hosts start", func() bool { return f.begun(command) == 2 })
-			f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return plan(c, started.ExecutionId) })
+			f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "w"}, &started)
+			command := firstCommand(f, started.ExecutionId)
+			f.Await(10*time.Minute, "two hosts start", func() bool { return f.TotalRuns(command) == 2 })
+			f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return plan(c, started.ExecutionId) })
 			return started.ExecutionId
 		}
 		expectFailure := func(id string) {
-			run := f.awaitRecord(id, func(e *fleet.Execution) bool { return !e.Open() })
-			f.await(run.Steps[0].CommandId)
-			if run.Status != fleet.ExecutionFailed || run.Hosts.Failed == 0 || f.begun(run.Steps[0].CommandId) != 2 || run.Steps[1].CommandId != "" {
-				f.t.Errorf("%d hosts started: %+v", f.begun(run.Steps[0].CommandId), run)
+			run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
+			f.AwaitCommand(run.Steps[0].CommandId)
+			if run.Status != fleet.ExecutionFailed || run.Hosts.Failed == 0 || f.TotalRuns(run.Steps[0].CommandId) != 2 || run.Steps[1].CommandId != "" {
+				f.T.Errorf("%d hosts started: %+v", f.TotalRuns(run.Steps[0].CommandId), run)
 			}
 		}
-		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest { return f.votersRequest(c, 3) }))
+		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest { return f.PlanGrowth(c, 3) }))
 
 		var bystander string
-		f.expectOnEveryHost(during(func(c *client.Client, id string) *fleet.ChangeQuorumRequest {
-			store := f.nodes["n1"].voter.Load().Store()
+		expectOnEveryHost(f, during(func(c *client.Client, id string) *fleet.ChangeQuorumRequest {
+			store := f.Nodes["n1"].Voter().Store()
 			signatures := store.Execution(id).Signatures
 			for _, v := range store.Trust().Voters {
 				if v.Key.ID() != signatures[0].Key && v.Key.ID() != signatures[1].Key {
 					bystander = store.NodeName(v.Node)
 				}
 			}
-			return f.replaceVoter(c, bystander, "n4", false)
+			return f.PlanReplacement(c, bystander, "n4", false)
 		}))
 
 		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest {
-			return f.replaceVoter(c, f.awaitLeader(""), bystander, false)
+			return f.PlanReplacement(c, f.AwaitLeader(), bystander, false)
 		}))
-		f.approach(1)
-		f.expectOnEveryHost(f.runID("w", 1))
-		f.checkNothingElseRan()
-		f.backup()
+		f.JumpBeforeHour(1)
+		expectOnEveryHost(f, scheduledRunID(f, "w", 1))
+		checkNothingElseRan(f)
+		f.Backup()
 	})
 }
 
@@ -209,28 +151,28 @@ func TestVotersChangeDuringARun(t *testing.T) {
 func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	waits := &lineCounter{text: "command delivery delayed"}
-	o := simulationOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(waits, nil)) }}
-	withWindows(t, 1, 1, o, func(f *windowFleet) {
-		w := hourlyWindow(fleet.WindowTask{Name: "only", DeliverWithin: "1m", MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited})
+	o := sim.Options{Configure: func(_ string, c *node.Config) { c.Logger = slog.New(slog.NewTextHandler(waits, nil)) }}
+	sim.Run(t, 1, 1, o, func(f *sim.Fleet) {
+		w := sim.HourlyWindow(fleet.WindowTask{Name: "only", DeliverWithin: "1m", MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited})
 		w.Tasks[0].Script, w.Tasks[0].Patch = "", fleet.PatchInstall
-		w.Targets = []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{f.id("n2")}}}
-		f.put("w", w)
-		f.crash("n2")
-		f.approach(1)
-		command := f.firstCommand(f.runID("w", 1))
-		f.crash("n1")
-		if _, err := f.recover("n1", false); err != nil {
-			f.t.Fatal(err)
+		w.Targets = []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{f.ID("n2")}}}
+		f.CreateWindow("w", w)
+		f.Crash("n2")
+		f.JumpBeforeHour(1)
+		command := firstCommand(f, scheduledRunID(f, "w", 1))
+		f.Crash("n1")
+		if _, err := f.TryRecover("n1", false); err != nil {
+			f.T.Fatal(err)
 		}
-		f.start("n1")
-		f.start("n2")
-		f.expect(f.runID("w", 1), fleet.ExecutionFailed, "the fleet was restored")
-		f.await(command)
+		f.Start("n1")
+		f.Start("n2")
+		expectRun(f, scheduledRunID(f, "w", 1), fleet.ExecutionFailed, "the fleet was restored")
+		f.AwaitCommand(command)
 		if n := waits.n.Load(); n != 1 {
-			f.t.Errorf("the refusal was logged %d times, want once", n)
+			f.T.Errorf("the refusal was logged %d times, want once", n)
 		}
-		if met := f.reached(command, "n2"); len(met) > 0 {
-			f.t.Errorf("the host received the command: %v", met)
+		if met := f.FailpointsReached(command, "n2"); len(met) > 0 {
+			f.T.Errorf("the host received the command: %v", met)
 		}
 	})
 }
@@ -238,57 +180,55 @@ func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 // The restored host becomes the voter, so another host would be the canary.
 func TestRestoreDoesNotRepeatCanaryTask(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 2, simulationOptions{}, func(f *windowFleet) {
-		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
-		f.approach(1)
-		b, _ := f.backup()
-		id := f.runID("w", 1)
-		f.expect(id, fleet.ExecutionSuccess, "")
-		f.crash("n1")
-		f.restore(b, "n2")
-		f.expect(id, fleet.ExecutionFailed, "hosts may have run this task already")
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if len(f.runs) != 3 {
-			f.t.Errorf("the three hosts ran %v", f.runs)
+	sim.Run(t, 1, 2, sim.Options{}, func(f *sim.Fleet) {
+		f.CreateWindow("w", sim.HourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
+		f.JumpBeforeHour(1)
+		b, _ := f.Backup()
+		id := scheduledRunID(f, "w", 1)
+		expectRun(f, id, fleet.ExecutionSuccess, "")
+		f.Crash("n1")
+		f.Restore(b, "n2")
+		expectRun(f, id, fleet.ExecutionFailed, "hosts may have run this task already")
+		if len(f.AllRuns()) != 3 {
+			f.T.Errorf("the three hosts ran %v", f.AllRuns())
 		}
 	})
 }
 
 func TestRestoreCollectsResults(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
 		time.Sleep(5 * time.Second)
-		c := f.client()
-		id := f.mustSend(c)
+		c := f.Client()
+		id := f.Send(c)
 		c.Close()
-		f.until("both hosts accept", func() bool { return f.nodes["n1"].CommittedState().Command(id).Count(fleet.InProgress) == 2 })
-		b, _ := f.backup()
-		f.await(id)
+		f.Await(10*time.Minute, "both hosts accept", func() bool { return f.Nodes["n1"].CommittedState().Command(id).Count(fleet.InProgress) == 2 })
+		b, _ := f.Backup()
+		f.AwaitCommand(id)
 		time.Sleep(5 * time.Second)
-		f.crash("n1")
-		f.restore(b, "n2")
-		f.start("n1")
-		f.wait(2*time.Minute, "both results return", func() bool { return f.nodes["n2"].CommittedState().Command(id).Count(fleet.Success) == 2 })
+		f.Crash("n1")
+		f.Restore(b, "n2")
+		f.Start("n1")
+		f.Await(2*time.Minute, "both results return", func() bool { return f.Nodes["n2"].CommittedState().Command(id).Count(fleet.Success) == 2 })
 	})
 }
 
 func TestWatchContinuesAfterRestore(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
+	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
 		time.Sleep(5 * time.Second)
 		var got, want []string
 		put := func(names ...string) {
 			for _, name := range names {
-				f.put(name, hourlyWindow())
+				f.CreateWindow(name, sim.HourlyWindow())
 			}
 			want = append(want, names...)
 		}
-		b, _ := f.backup()
-		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
-		watcher := f.client()
+		b, _ := f.Backup()
+		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
+		watcher := f.Client()
 		defer watcher.Close()
-		ctx, cancel := context.WithCancel(f.t.Context())
+		ctx, cancel := context.WithCancel(f.T.Context())
 		restored := make(chan struct{})
 		var watching sync.WaitGroup
 		watching.Go(func() {
@@ -301,37 +241,37 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 				}
 				return nil
 			}); ctx.Err() == nil {
-				f.t.Errorf("the watch ended: %v", err)
+				f.T.Errorf("the watch ended: %v", err)
 			}
 		})
 		time.Sleep(time.Second)
 		put("lost1", "lost2", "lost3")
 		time.Sleep(time.Second)
-		f.crash("n1")
-		f.restore(b, "n2")
+		f.Crash("n1")
+		f.Restore(b, "n2")
 		put("new1", "new2", "new3", "new4")
 		close(restored)
 		time.Sleep(40 * time.Second)
 		cancel()
 		if watching.Wait(); !slices.Equal(got, want) {
-			f.t.Errorf("got %v, want %v", got, want)
+			f.T.Errorf("got %v, want %v", got, want)
 		}
 	})
 }
 
 func TestRunThatARestoreLost(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 1, 1, simulationOptions{}, func(f *windowFleet) {
-		w := hourlyWindow()
-		w.Schedule = nightly
-		f.put("w", w)
-		b, _ := f.backup()
-		f.crash("n1")
-		f.jumpTo(f.hour(12))
-		f.restore(b, "n2")
-		f.wait(2*time.Minute, "the run is recorded", func() bool { return len(f.history("w")) > 0 })
-		if run := f.history("w")[0]; run.Status != fleet.ExecutionMissed || !strings.Contains(run.Reason, "it may have run") {
-			f.t.Errorf("the run is %s: %s", run.Status, run.Reason)
+	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
+		w := sim.HourlyWindow()
+		w.Schedule = sim.Nightly
+		f.CreateWindow("w", w)
+		b, _ := f.Backup()
+		f.Crash("n1")
+		f.JumpTo(f.Hour(12))
+		f.Restore(b, "n2")
+		f.Await(2*time.Minute, "the run is recorded", func() bool { return len(f.Executions("w")) > 0 })
+		if run := f.Executions("w")[0]; run.Status != fleet.ExecutionMissed || !strings.Contains(run.Reason, "it may have run") {
+			f.T.Errorf("the run is %s: %s", run.Status, run.Reason)
 		}
 	})
 }

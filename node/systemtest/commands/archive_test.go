@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"bytes"
@@ -13,22 +13,23 @@ import (
 	"fleet/node/command/archive"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
-// invocations lists a command's invocations through the API.
-func (b *simulation) invocations(c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
-	b.t.Helper()
+// listInvocations lists a command's invocations through the API.
+func listInvocations(f *sim.Fleet, c *client.Client, id fleet.CommandID) []ssm.CommandInvocation {
+	f.T.Helper()
 	var list ssm.ListCommandInvocationsResult
-	b.mustCall(c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), Details: true}, &list)
+	f.CallWith(c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), Details: true}, &list)
 	return list.CommandInvocations
 }
 
 // archivedOn reports whether a quorum member has replaced a command's rows with the archive blob.
-func (b *simulation) archivedOn(name string, id fleet.CommandID) bool {
-	m := b.nodes[name].voter.Load()
+func archivedOn(f *sim.Fleet, name string, id fleet.CommandID) bool {
+	m := f.Nodes[name].Voter()
 	c := m.Store().Command(id)
 	return c != nil && c.History != nil && m.Histories().Has(c.History.Digest) && len(m.Store().Shards()) == 0
 }
@@ -39,43 +40,43 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		b.checkInvariants(id)
-		b.advanceClocks(entry.SealedAfter - 3*time.Minute)
+		id := f.Send(c)
+		f.CheckInvariants(id)
+		f.AdvanceClocks(entry.SealedAfter - 3*time.Minute)
 		time.Sleep(2 * time.Minute)
-		before := b.invocations(c, id)
-		if b.archivedOn("n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
+		before := listInvocations(f, c, id)
+		if archivedOn(f, "n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
 			t.Fatalf("invocations are missing or were archived too early: %+v", before)
 		}
-		leader, down := b.awaitLeader(""), "n1"
+		leader, down := f.AwaitLeader(), "n1"
 		if leader == down {
 			down = "n2"
 		}
-		b.crash(down)
+		f.Crash(down)
 		time.Sleep(3 * archive.Every)
-		if !b.archivedOn(leader, id) {
+		if !archivedOn(f, leader, id) {
 			t.Fatalf("not archived on %s", leader)
 		}
-		b.start(down)
-		b.ready(down)
-		b.until("the voter that was down has it", func() bool { return b.archivedOn(down, id) })
-		again := b.client()
+		f.Start(down)
+		f.AwaitReady(down)
+		f.Await(10*time.Minute, "the voter that was down has it", func() bool { return archivedOn(f, down, id) })
+		again := f.Client()
 		defer again.Close()
-		if after := b.invocations(again, id); !reflect.DeepEqual(after, before) {
+		if after := listInvocations(f, again, id); !reflect.DeepEqual(after, before) {
 			t.Errorf("invocations after archiving = %+v, want %+v", after, before)
 		}
 
 		// A backup must be self-contained.
-		m := b.nodes[leader].voter.Load()
+		m := f.Nodes[leader].Voter()
 		var backup bytes.Buffer
 		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Fatal(err)
 		}
-		fsm := raftfsm.New(b.cred.Fleet)
+		fsm := raftfsm.New(f.Credential.Fleet)
 		if err := fsm.Restore(io.NopCloser(&backup)); err != nil {
 			t.Fatal(err)
 		}
@@ -88,12 +89,12 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		if err := m.Histories().Remove(d); err != nil {
 			t.Fatal(err)
 		}
-		b.until("it is fetched again", func() bool { return b.archivedOn(leader, id) })
+		f.Await(10*time.Minute, "it is fetched again", func() bool { return archivedOn(f, leader, id) })
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if err := b.nodes[name].voter.Load().Histories().Remove(d); err != nil {
+			if err := f.Nodes[name].Voter().Histories().Remove(d); err != nil {
 				t.Fatal(err)
 			}
-			b.nodes[name].voter.Load().Control.ForgetHistory()
+			f.Nodes[name].Voter().Control.ForgetHistory()
 		}
 		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
 		if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), string(id)) || fleet.HintOf(err) == "" {
@@ -113,29 +114,29 @@ func TestArchiveWithoutABlob(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		b.checkInvariants(id)
-		leader := b.nodes[b.awaitLeader("")]
-		store := leader.voter.Load().Store()
+		id := f.Send(c)
+		f.CheckInvariants(id)
+		leader := f.Nodes[f.AwaitLeader()]
+		store := leader.Voter().Store()
 		cmd := store.Command(id)
-		b.advanceClocks(entry.SealedAfter - 5*time.Minute)
+		f.AdvanceClocks(entry.SealedAfter - 5*time.Minute)
 		time.Sleep(time.Unix(0, cmd.Ended).Add(entry.SealedAfter).Sub(leader.Now()))
 		e := &entry.Seal{Stamp: leader.Now().UnixNano(), Command: id, Attempt: 1, Digest: fleet.Sum(entry.EncodeHistory(cmd, store.Invocations(id)))}
-		for name, n := range b.nodes {
-			if n.voter.Load().Histories().Has(e.Digest) {
+		for name, n := range f.Nodes {
+			if n.Voter().Histories().Has(e.Digest) {
 				t.Fatalf("%s has the blob already", name)
 			}
 		}
-		if err := leader.ProposeHere(t.Context(), e); err != nil {
+		if err := leader.TryPropose(t.Context(), e); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * archive.Every)
-		for name := range b.nodes {
-			if !b.archivedOn(name, id) {
+		for name := range f.Nodes {
+			if !archivedOn(f, name, id) {
 				t.Errorf("%s does not have the rows of an archived command", name)
 			}
 		}

@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"math/rand/v2"
@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // relaySteps are the kill table's rows for relays: a relay is killed when it, or a host below
@@ -39,13 +40,13 @@ func TestKillTableRelay(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("FLEET_KILLS")); err == nil && n > 0 {
 		kills = n
 	}
-	seed := seedOf(t)
+	seed := sim.Seed(t)
 	var total tally
 	for i, s := range relaySteps {
 		t.Run(s.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := &killer{simulation: newSimulationWith(t, 3, 8, simulationOptions{direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
-				defer k.stopAll()
+				k := &killer{Fleet: sim.NewWith(t, 3, 8, sim.Options{Direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
+				defer k.StopAll()
 				time.Sleep(time.Minute) // wait until the leader has probed every host
 				for round := range kills {
 					k.relayRound(round)
@@ -63,24 +64,24 @@ func TestKillTableRelay(t *testing.T) {
 
 // relayRound kills one non-voter relay.
 func (k *killer) relayRound(i int) {
-	k.t.Helper()
+	k.T.Helper()
 	point, powerCut := k.step.points[i%2], k.rand.IntN(2) == 0
-	leader := k.awaitLeader("")
+	leader := k.AwaitLeader()
 	k.awaitTime()
-	k.until("every host is fit to carry", func() bool {
-		fit := k.nodes[leader].voter.Load().Delivery.FitForTree()
-		for _, n := range k.nodes {
+	k.Await(10*time.Minute, "every host is fit to carry", func() bool {
+		fit := k.Nodes[leader].Voter().Delivery.FitForTree()
+		for _, n := range k.Nodes {
 			if !fit(n.ID()) {
 				return false
 			}
 		}
 		return true
 	})
-	nodes := k.running()
+	nodes := k.Running()
 	voter := []string{"n1", "n2", "n3"}
 	struck := make(chan string, 1)
 	relay := "" // the first non-voter that accepted an order
-	k.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
+	k.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 		k.mu.Lock()
 		if (p == failpoint.Relay || p == failpoint.Relayed || p == failpoint.Forward) && relay == "" && !slices.Contains(voter, name) {
 			relay = name
@@ -94,38 +95,38 @@ func (k *killer) relayRound(i int) {
 		if !hit {
 			return
 		}
-		if err := k.killNow(nodes[victim], victim, powerCut); err != nil {
-			k.t.Error(err)
+		if err := k.TryKill(nodes[victim], victim, powerCut); err != nil {
+			k.T.Error(err)
 		}
 		struck <- victim
 	})
-	c := k.client()
+	c := k.Client()
 	defer c.Close()
 	var id fleet.CommandID
 	var victim string
 	for try := 0; victim == ""; try++ {
 		var err error
-		if id, err = k.send(c); err != nil {
-			k.t.Fatal(err)
+		if id, err = k.TrySend(c); err != nil {
+			k.T.Fatal(err)
 		}
 		select {
 		case victim = <-struck:
 		case <-time.After(3 * time.Minute):
 			// The leader avoids a failed relay for a while, so all the relays it picks may be voters.
-			k.checkInvariants(id)
+			k.CheckInvariants(id)
 			if try == 20 {
-				k.t.Fatalf("no non-voter relay reached %s", k.step.points[i%2])
+				k.T.Fatalf("no non-voter relay reached %s", k.step.points[i%2])
 			}
 		}
 	}
-	k.onFailpoint(nil)
+	k.OnFailpoint(nil)
 	k.tally.kills++
 	if powerCut {
 		k.tally.powerCuts++
 	}
-	k.reap(victim)
+	k.Reap(victim)
 	time.Sleep(time.Duration(k.rand.IntN(8000)) * time.Millisecond)
-	k.start(victim)
-	k.ready(victim)
+	k.Start(victim)
+	k.AwaitReady(victim)
 	k.verdict(id, victim, i, false)
 }

@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,12 +21,13 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/node/trust/ticket"
 )
 
 // The kill table lists the required outcome when the leader or a target is killed at each step
-// of a command's lifecycle. Runs are counted by the fake processes (simulation.runs),
+// of a command's lifecycle. Runs are counted by the fake processes (sim.Fleet.TimesRun),
 // independently of what fleet reports.
 
 // fate is the required outcome of the command on the killed host.
@@ -82,7 +84,7 @@ func TestKillTable(t *testing.T) {
 			t.Fatalf("FLEET_KILLS=%q is not a valid count", v)
 		}
 	}
-	seed := seedOf(t)
+	seed := sim.Seed(t)
 	var total tally
 	for _, p := range failpoint.All {
 		if !slices.ContainsFunc(slices.Concat(steps, relaySteps), func(s step) bool { return slices.Contains(s.points[:], p) }) {
@@ -93,8 +95,8 @@ func TestKillTable(t *testing.T) {
 		for j, victim := range []string{"leader", "agent"} {
 			t.Run(s.name+"/"+victim, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					k := &killer{simulation: newSimulation(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}
-					defer k.stopAll()
+					k := &killer{Fleet: sim.New(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}
+					defer k.StopAll()
 					for round := range kills {
 						k.round(round)
 						if t.Failed() {
@@ -108,20 +110,6 @@ func TestKillTable(t *testing.T) {
 		}
 	}
 	t.Logf("in all: %s", &total)
-}
-
-// seedOf is the seed of a schedule: FLEET_SEED, or a new one.
-func seedOf(t *testing.T) uint64 {
-	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if v := os.Getenv("FLEET_SEED"); v != "" {
-		var err error
-		if seed, err = strconv.ParseUint(v, 10, 64); err != nil {
-			t.Fatalf("FLEET_SEED=%q is not a number", v)
-		}
-	}
-	t.Logf("FLEET_SEED=%d", seed)
-	return seed
 }
 
 // tally counts the outcomes of one cell's kills.
@@ -160,20 +148,22 @@ func (a *tally) String() string {
 
 // killer runs one cell of the kill table.
 type killer struct {
-	*simulation
+	*sim.Fleet
 	step   step
 	leader bool // kill the leader instead of the target
 	rand   *rand.Rand
 	tally  tally
+
+	mu sync.Mutex // guards what a failpoint hook shares between hosts
 }
 
 // round runs one iteration of the test, which kills one host.
 func (k *killer) round(i int) {
-	k.t.Helper()
+	k.T.Helper()
 	point, onLeader := k.step.points[i%2], k.step.onLeader[i%2]
 	powerCut := k.rand.IntN(2) == 0
 	late := !k.leader && k.step.agent[i%2] == runsOnce && i%4 >= 2 // restart the host only after the command has ended
-	leader := k.awaitLeader("")
+	leader := k.AwaitLeader()
 	k.awaitTime()
 	watched, victim := theHost, theHost
 	if onLeader {
@@ -182,9 +172,9 @@ func (k *killer) round(i int) {
 	if k.leader {
 		victim = leader
 	}
-	k.setRunTime(0)
+	k.SetRunTime(0)
 	if k.step.name == "cancel" {
-		k.setRunTime(50 * time.Second)
+		k.SetRunTime(50 * time.Second)
 	}
 	before := k.commands(leader)
 
@@ -193,7 +183,7 @@ func (k *killer) round(i int) {
 	if point == failpoint.Dispatch {
 		skip = k.rand.IntN(5)
 	}
-	dying := k.nodes[victim]
+	dying := k.Nodes[victim]
 	strike := func(name string, p failpoint.Point, id fleet.CommandID) {
 		k.mu.Lock()
 		hit := p == point && name == watched && skip == 0
@@ -204,65 +194,65 @@ func (k *killer) round(i int) {
 		if !hit {
 			return
 		}
-		if err := k.killNow(dying, victim, powerCut && point != failpoint.Forgotten); err != nil {
-			k.t.Error(err)
+		if err := k.TryKill(dying, victim, powerCut && point != failpoint.Forgotten); err != nil {
+			k.T.Error(err)
 		}
 		struck <- id
 	}
 	if k.step.name != "S15" {
-		k.onFailpoint(strike)
+		k.OnFailpoint(strike)
 	}
 	id := k.order(i, leader)
 	switch k.step.name {
 	case "cancel":
-		k.until("it runs", func() bool { return slices.Contains(k.reached(id, theHost), failpoint.Runs) })
-		c := k.client()
-		if err := k.cancel(c, id); err != nil {
-			k.t.Fatal(err)
+		k.Await(10*time.Minute, "it runs", func() bool { return slices.Contains(k.FailpointsReached(id, theHost), failpoint.Runs) })
+		c := k.Client()
+		if err := cancelCommand(k.Fleet, c, id); err != nil {
+			k.T.Fatal(err)
 		}
 		c.Close()
 	case "S15":
-		k.checkInvariants(id)
-		k.advanceClocks(journal.Retention + time.Hour)
-		k.crash(theHost) // a restart prunes the journal immediately
-		k.onFailpoint(strike)
-		k.start(theHost)
-		dying = k.nodes[victim]
+		k.CheckInvariants(id)
+		k.AdvanceClocks(journal.Retention + time.Hour)
+		k.Crash(theHost) // a restart prunes the journal immediately
+		k.OnFailpoint(strike)
+		k.Start(theHost)
+		dying = k.Nodes[victim]
 	}
 	select {
 	case <-struck:
 	case <-time.After(2 * time.Hour):
-		k.t.Fatalf("%s was not reached", point)
+		k.T.Fatalf("%s was not reached", point)
 	}
-	k.onFailpoint(nil)
+	k.OnFailpoint(nil)
 	k.tally.kills++
 	if powerCut {
 		k.tally.powerCuts++
 	}
-	k.reap(victim)
+	k.Reap(victim)
 	rest := time.Duration(k.rand.IntN(8000)) * time.Millisecond
 	if late {
 		rest = 3 * time.Minute
 	}
 	time.Sleep(rest)
-	k.start(victim)
-	k.ready(victim)
-	now := k.awaitLeader("")
+	k.Start(victim)
+	k.AwaitReady(victim)
+	now := k.AwaitLeader()
 	if id == "" { // the client got no definite response
 		id = k.only(before, now)
 	}
 	k.verdict(id, victim, i, late)
 	k.replay(id)
 	if got := k.only(before, now); got != id {
-		k.t.Errorf("the request created %s, but the client got %s", got, id)
+		k.T.Errorf("the request created %s, but the client got %s", got, id)
 	}
 }
 
 // awaitTime waits until the host knows the time of the fleet.
 func (k *killer) awaitTime() {
-	k.until("the time of the fleet", func() bool {
-		for _, n := range k.nodes {
-			if _, ok := n.clock.FleetTime(); !ok {
+	k.Await(10*time.Minute, "the time of the fleet", func() bool {
+		for _, n := range k.Nodes {
+			if _, ok := n.Clock.FleetTime(); !ok {
 				return false
 			}
 		}
@@ -274,13 +264,13 @@ func (k *killer) awaitTime() {
 // goes directly to the leader, and is retried with the same proof on the next leader, which
 // supplies the ID.
 func (k *killer) order(i int, leader string) fleet.CommandID {
-	k.t.Helper()
+	k.T.Helper()
 	if k.step.name != "S1" {
-		c := k.client()
+		c := k.Client()
 		defer c.Close()
-		id, err := k.send(c)
+		id, err := k.TrySend(c)
 		if err != nil {
-			k.t.Fatal(err)
+			k.T.Fatal(err)
 		}
 		return id
 	}
@@ -291,16 +281,16 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 		MaxConcurrency: "100%", MaxErrors: "100%", TimeoutSeconds: 60,
 	})
 	if err != nil {
-		k.t.Fatal(err)
+		k.T.Fatal(err)
 	}
-	proof := identity.SignProof(k.cred.Key, identity.Proof{
-		Fleet: k.cred.Fleet, Operator: k.cred.Operator, Key: k.cred.Key.Public().ID(), Operation: "SendCommand",
+	proof := identity.SignProof(k.Credential.Key, identity.Proof{
+		Fleet: k.Credential.Fleet, Operator: k.Credential.Operator, Key: k.Credential.Key.Public().ID(), Operation: "SendCommand",
 		Body: fleet.Sum(body), Nonce: [16]byte{byte(i), byte(k.rand.Uint32())}, NotAfter: time.Now().Add(identity.ProofLifetime).UnixNano(),
 	})
 	ask := func(name string) (fleet.CommandID, error) {
-		ctx, cancel := context.WithTimeout(k.t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(k.T.Context(), 20*time.Second)
 		defer cancel()
-		answer, err := k.nodes[name].voter.Load().Control.Mutate(ctx, "SendCommand", body, proof)
+		answer, err := k.Nodes[name].Voter().Control.Mutate(ctx, "SendCommand", body, proof)
 		if err != nil {
 			return "", err
 		}
@@ -311,7 +301,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 	first, err := ask(leader)
 	if !k.leader {
 		if err != nil {
-			k.t.Fatal(err)
+			k.T.Fatal(err)
 		}
 		return first
 	}
@@ -319,14 +309,14 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 	case err == nil: // a real network would not have delivered this response
 	case kind == fleet.Unknown, kind == fleet.Unavailable, kind == fleet.NoQuorum, kind == fleet.NotLeader:
 	default:
-		k.t.Errorf("call to a killed leader returned %v, want an unknown outcome", err)
+		k.T.Errorf("call to a killed leader returned %v, want an unknown outcome", err)
 	}
-	second, err := ask(k.awaitLeader(leader))
+	second, err := ask(k.AwaitLeaderOtherThan(leader))
 	if err != nil {
-		k.t.Fatalf("the same request again: %v", err)
+		k.T.Fatalf("the same request again: %v", err)
 	}
 	if first != "" && second != first && k.step.points[i%2] == failpoint.Committed {
-		k.t.Errorf("a committed request was answered %s and then %s", first, second)
+		k.T.Errorf("a committed request was answered %s and then %s", first, second)
 	}
 	return second
 }
@@ -334,7 +324,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 // commands returns the IDs of the commands in a voter's state.
 func (k *killer) commands(name string) map[fleet.CommandID]bool {
 	known := map[fleet.CommandID]bool{}
-	for _, c := range k.nodes[name].voter.Load().Store().Commands(1<<20, "") {
+	for _, c := range k.Nodes[name].Voter().Store().Commands(1<<20, "") {
 		known[c.ID] = true
 	}
 	return known
@@ -343,7 +333,7 @@ func (k *killer) commands(name string) map[fleet.CommandID]bool {
 // only returns the single command on a voter that is not in before. Month-old commands may
 // have been pruned.
 func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.CommandID) {
-	k.t.Helper()
+	k.T.Helper()
 	came := 0
 	for c := range k.commands(name) {
 		if !before[c] {
@@ -352,33 +342,33 @@ func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.Co
 		}
 	}
 	if came != 1 {
-		k.t.Fatalf("one request created %d commands", came)
+		k.T.Fatalf("one request created %d commands", came)
 	}
 	return id
 }
 
 // verdict checks the outcome against the table.
 func (k *killer) verdict(id fleet.CommandID, victim string, round int, late bool) {
-	k.t.Helper()
-	_, states := k.await(id)
+	k.T.Helper()
+	_, states := k.AwaitCommand(id)
 	k.tally.commands++
-	if len(states) != len(k.hosts) {
-		k.t.Errorf("%s has %d rows for %d targets", id, len(states), len(k.hosts))
+	if len(states) != len(k.Hosts) {
+		k.T.Errorf("%s has %d rows for %d targets", id, len(states), len(k.Hosts))
 	}
 	for name, s := range states {
-		runs := k.ran(id, name)
+		runs := k.TimesRun(id, name)
 		if runs > 1 {
 			k.tally.doubles++
-			k.t.Errorf("%s ran %d times on %s", id, runs, name)
+			k.T.Errorf("%s ran %d times on %s", id, runs, name)
 		}
 		if !s.Final() {
 			k.tally.open++
-			k.t.Errorf("%s on %s is stuck in %s", id, name, s)
+			k.T.Errorf("%s on %s is stuck in %s", id, name, s)
 		}
 		want := k.wanted(name, victim, id, round, late)
 		if !slices.Contains(want, outcome{s, runs}) {
-			k.t.Errorf("%s on %s, which was%s killed: %s and %d runs, want one of %v (failpoints reached: %v)",
-				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.reached(id, name))
+			k.T.Errorf("%s on %s, which was%s killed: %s and %d runs, want one of %v (failpoints reached: %v)",
+				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.FailpointsReached(id, name))
 		}
 	}
 	k.tally.count(states[victim], 1)
@@ -396,7 +386,7 @@ var wasCancelled = []outcome{{fleet.Cancelled, 0}, {fleet.Cancelled, 1}}
 func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late bool) []outcome {
 	var e journal.Entry
 	if name == victim {
-		e = k.journalAtKill(id, name)
+		e = k.JournalAtKill(id, name)
 	}
 	f := byJournal
 	switch {
@@ -431,28 +421,28 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 // replay delivers the same ticket again, as an attacker or a new leader might, and checks that
 // nothing runs.
 func (k *killer) replay(id fleet.CommandID) {
-	k.t.Helper()
-	n, key := k.nodes[theHost], journal.Key{Command: id, Attempt: 1}
-	k.until("the host has done with it", func() bool {
-		e, ok := n.commands.Journal.Lookup(key)
+	k.T.Helper()
+	n, key := k.Nodes[theHost], journal.Key{Command: id, Attempt: 1}
+	k.Await(10*time.Minute, "the host has done with it", func() bool {
+		e, ok := n.Commands.Journal.Lookup(key)
 		return !ok || e.Finished != nil
 	})
-	e, ok := n.commands.Journal.Lookup(key)
-	store := k.nodes[k.awaitLeader("")].voter.Load().Store()
+	e, ok := n.Commands.Journal.Lookup(key)
+	store := k.Nodes[k.AwaitLeader()].Voter().Store()
 	cmd := store.Command(id)
 	if !ok || e.Ticket == nil {
 		return // the command never arrived, or expired and was pruned
 	}
-	runs := k.ran(id, theHost)
-	a, err := n.commands.Deliver(k.t.Context(), runcmd.Delivery{
+	runs := k.TimesRun(id, theHost)
+	a, err := n.Commands.Deliver(k.T.Context(), runcmd.Delivery{
 		Ticket: e.Ticket, Index: e.Index, Path: ticket.NewTree(cmd.Targets).Path(int(e.Index)),
 		Document: store.Content(cmd.Document), DocumentName: cmd.DocumentName, Parameters: cmd.Parameters,
 	})
 	if err != nil || a.State != runcmd.Done {
-		k.t.Errorf("the same ticket again: %+v, %v", a, err)
+		k.T.Errorf("the same ticket again: %+v, %v", a, err)
 	}
-	time.Sleep(runTime + time.Second)
-	if now := k.ran(id, theHost); now != runs {
-		k.t.Errorf("after replaying the ticket: %d runs, want %d", now, runs)
+	time.Sleep(sim.RunTime + time.Second)
+	if now := k.TimesRun(id, theHost); now != runs {
+		k.T.Errorf("after replaying the ticket: %d runs, want %d", now, runs)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/raftfsm/entry"
@@ -42,10 +43,10 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	for _, level := range []uint32{entry.RoundLevel - 1, entry.RoundLevel} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulationWith(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": level}})
-			defer b.stopAll()
-			ctx, api, store := t.Context(), b.client(), b.nodes["n1"].voter.Load().Store()
-			b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
+			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": level}})
+			defer f.StopAll()
+			ctx, api, store := t.Context(), f.Client(), f.Nodes["n1"].Voter().Store()
+			f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
 			time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
 			fillFleet(t, api, store)
 			hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
@@ -79,10 +80,10 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 func TestCommandsListAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 0)
-		defer b.stopAll()
-		api, store := b.client(), b.nodes["n1"].voter.Load().Store()
-		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
+		f := sim.New(t, 1, 0)
+		defer f.StopAll()
+		api, store := f.Client(), f.Nodes["n1"].Voter().Store()
+		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		fillFleet(t, api, store)

@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"slices"
@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // The leader is lost before it has delivered a command, and the next one is elected after the
@@ -17,45 +18,43 @@ func TestDeliveryAfterALongElection(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
 
-		leader := b.awaitLeader("")
+		leader := f.AwaitLeader()
 		followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return name == leader })
-		first, second := b.hosts[followers[0]], b.hosts[followers[1]]
-		b.crash("n5")
-		b.delayDeliveries(time.Second)
+		first, second := f.Hosts[followers[0]], f.Hosts[followers[1]]
+		f.Crash("n5")
+		delayDeliveries(f, time.Second)
 
-		id := b.mustSend(c)
-		b.net.Isolate(b.hosts[leader])
-		b.net.Cut(first, second)
+		id := f.Send(c)
+		f.Net.Isolate(f.Hosts[leader])
+		f.Net.Cut(first, second)
 		time.Sleep(70 * time.Second)
-		b.start("n5")
+		f.Start("n5")
 		time.Sleep(20 * time.Second)
 
-		b.net.Heal(first, second)
-		b.awaitLeader(leader)
-		b.net.HealAll()
+		f.Net.Heal(first, second)
+		f.AwaitLeaderOtherThan(leader)
+		f.Net.HealAll()
 
-		b.checkInvariants(id)
-		if _, states := b.await(id); states["n4"] != fleet.Success {
+		f.CheckInvariants(id)
+		if _, states := f.AwaitCommand(id); states["n4"] != fleet.Success {
 			t.Errorf("the host that was online ended as %s", states["n4"])
 		}
-		if points := b.reached(id, "n5"); len(points) > 0 {
+		if points := f.FailpointsReached(id, "n5"); len(points) > 0 {
 			t.Errorf("the host that was offline received the command: %v", points)
 		}
 	})
 }
 
 // delayDeliveries makes leaders wait before each direct delivery.
-func (b *simulation) delayDeliveries(by time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.crashState.hook = func(_ string, p failpoint.Point, _ fleet.CommandID) {
+func delayDeliveries(f *sim.Fleet, by time.Duration) {
+	f.OnFailpoint(func(_ string, p failpoint.Point, _ fleet.CommandID) {
 		if p == failpoint.Dispatch {
 			time.Sleep(by)
 		}
-	}
+	})
 }

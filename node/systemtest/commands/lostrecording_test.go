@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"strings"
@@ -6,30 +6,31 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/sim"
 )
 
 func TestReplayNamesMissingVoters(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 1, simulationOptions{}, func(f *windowFleet) {
+	sim.Run(t, 3, 1, sim.Options{}, func(f *sim.Fleet) {
 		expect := func(want ...string) {
-			f.t.Helper()
-			c := f.client()
+			f.T.Helper()
+			c := f.Client()
 			defer c.Close()
-			_, err := c.Recording(f.t.Context(), "6d5f1bb4-0000-4000-8000-000000000001")
+			_, err := c.Recording(f.T.Context(), "6d5f1bb4-0000-4000-8000-000000000001")
 			for _, text := range want {
 				if fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error()+fleet.HintOf(err), text) {
-					f.t.Errorf("got %v, want %q", err, text)
+					f.T.Errorf("got %v, want %q", err, text)
 				}
 			}
 		}
 		expect("has no recording")
-		b, _ := f.backup()
-		f.crash("n3")
+		b, _ := f.Backup()
+		f.Crash("n3")
 		time.Sleep(time.Minute)
 		expect("is unavailable", "unreachable voters (n3)")
-		f.crash("n1")
-		f.crash("n2")
-		f.restore(b, "n4")
+		f.Crash("n1")
+		f.Crash("n2")
+		f.Restore(b, "n4")
 		time.Sleep(time.Minute)
 		expect("is unavailable", "former voters (n1, n2, n3)", "recordings/6d5f1bb4")
 	})

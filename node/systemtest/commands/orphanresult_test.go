@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"bytes"
@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 )
 
@@ -25,23 +27,23 @@ func TestOrphanedResultIsNotRetried(t *testing.T) {
 	for _, cause := range []string{"removal", "restore"} {
 		t.Run(cause, func(t *testing.T) {
 			var failed failedReports
-			o := simulationOptions{config: func(_ string, c *Config) { c.Logger = slog.New(slog.NewTextHandler(&failed, nil)) }}
-			withWindows(t, 1, 2, o, func(f *windowFleet) {
-				b, _ := f.backup()
-				c := f.client()
+			o := sim.Options{Configure: func(_ string, c *node.Config) { c.Logger = slog.New(slog.NewTextHandler(&failed, nil)) }}
+			sim.Run(t, 1, 2, o, func(f *sim.Fleet) {
+				b, _ := f.Backup()
+				c := f.Client()
 				defer c.Close()
-				f.setRunTime(10 * time.Second)
-				f.started(c, "n3")
+				f.SetRunTime(10 * time.Second)
+				f.SendAndAwaitRunning(c, "n3")
 				if cause == "removal" {
-					f.call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.id("n3"))}, nil)
+					f.Call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n3"))}, nil)
 				} else {
-					f.crash("n1")
-					f.restore(b, "n2")
+					f.Crash("n1")
+					f.Restore(b, "n2")
 				}
 				time.Sleep(5 * time.Minute)
 				failed.Store(0)
 				if time.Sleep(11 * time.Minute); failed.Load() > 0 {
-					f.t.Errorf("%d more attempts", failed.Load())
+					f.T.Errorf("%d more attempts", failed.Load())
 				}
 			})
 		})

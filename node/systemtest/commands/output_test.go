@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/sim"
 )
 
 // TestOutputDuringPartition checks that, when the voters that store an output are unreachable,
@@ -14,35 +15,35 @@ import (
 func TestOutputDuringPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		b.await(id)
-		detail := b.row(id, "n4").Detail
+		id := f.Send(c)
+		f.AwaitCommand(id)
+		detail := f.Invocation(id, "n4").Detail
 		var reader string
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if reader == "" && !b.nodes[name].space.Blobs.Has(detail) {
+			if reader == "" && !f.Nodes[name].Blobs().Has(detail) {
 				reader = name
 				continue
 			}
-			b.net.Isolate(b.hosts[name])
+			f.Net.Isolate(f.Hosts[name])
 		}
 		if reader == "" {
 			t.Fatal("every voter keeps the output")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		r, err := b.nodes[reader].voter.Load().Control.Blob(ctx, b.nodes["n4"].ID(), detail)
+		r, err := f.Nodes[reader].Voter().Control.Blob(ctx, f.Nodes["n4"].ID(), detail)
 		if err != nil {
 			t.Fatalf("%s, while the others are cut off: %v", reader, err)
 		}
-		if err := r.Close(); err != nil || !b.nodes[reader].space.Blobs.Has(detail) {
+		if err := r.Close(); err != nil || !f.Nodes[reader].Blobs().Has(detail) {
 			t.Errorf("close: %v", err)
 		}
-		b.net.HealAll()
-		if got := b.row(id, "n4").State; got != fleet.Success {
+		f.Net.HealAll()
+		if got := f.Invocation(id, "n4").State; got != fleet.Success {
 			t.Errorf("row: %s", got)
 		}
 	})

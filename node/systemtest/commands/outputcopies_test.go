@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"bytes"
@@ -8,21 +8,23 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/command/outputcopy"
 	"fleet/node/command/receiver"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/node/system/process"
 )
 
 // newVerboseFleet returns a simulation with three voters and a host, n4, whose output is too
 // large to fit in the result details.
-func newVerboseFleet(t *testing.T) *simulation {
-	b := newSimulation(t, 3, 1)
-	b.config = func(name string, c *Config) {
+func newVerboseFleet(t *testing.T) *sim.Fleet {
+	f := sim.New(t, 3, 1)
+	f.Configure = func(name string, c *node.Config) {
 		start := c.Starter
 		c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			if name == "n4" {
@@ -33,17 +35,17 @@ func newVerboseFleet(t *testing.T) *simulation {
 			return start(ctx, spec)
 		}
 	}
-	b.crash("n4")
-	b.start("n4")
-	b.ready("n4")
+	f.Crash("n4")
+	f.Start("n4")
+	f.AwaitReady("n4")
 	time.Sleep(time.Minute) // wait for elections to settle after the quorum change
-	return b
+	return f
 }
 
-// holders are the voters that have a blob.
-func (b *simulation) holders(d fleet.Digest) (names []string) {
-	for name, n := range b.running() {
-		if name != "n4" && n.space.Blobs.Has(d) {
+// holdersOf are the voters that have a blob.
+func holdersOf(f *sim.Fleet, d fleet.Digest) (names []string) {
+	for name, n := range f.Running() {
+		if name != "n4" && n.Blobs().Has(d) {
 			names = append(names, name)
 		}
 	}
@@ -51,21 +53,21 @@ func (b *simulation) holders(d fleet.Digest) (names []string) {
 	return names
 }
 
-// outputs returns the digests of the details and outputs of a command on n4.
-func (b *simulation) outputs(id fleet.CommandID) []fleet.Digest {
-	b.t.Helper()
-	row := b.row(id, "n4")
-	detail, err := b.nodes["n4"].space.Blobs.Bytes(row.Detail, runcmd.MaxDetail)
+// outputsOf returns the digests of the details and outputs of a command on n4.
+func outputsOf(f *sim.Fleet, id fleet.CommandID) []fleet.Digest {
+	f.T.Helper()
+	row := f.Invocation(id, "n4")
+	detail, err := f.Nodes["n4"].Blobs().Bytes(row.Detail, runcmd.MaxDetail)
 	if err != nil {
-		b.t.Fatalf("%s: %v", row.State, err)
+		f.T.Fatalf("%s: %v", row.State, err)
 	}
 	d, err := runcmd.ParseDetail(detail)
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	all := append(d.Blobs(), row.Detail)
 	if len(all) != 2 {
-		b.t.Fatalf("%d blobs of a command that printed 36 kB", len(all)-1)
+		f.T.Fatalf("%d blobs of a command that printed 36 kB", len(all)-1)
 	}
 	return all
 }
@@ -76,40 +78,40 @@ func (b *simulation) outputs(id fleet.CommandID) []fleet.Digest {
 func TestOutputIsOnTwoVoters(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	for name, disturb := range map[string]func(b *simulation, leader string) (leaderDies bool){
-		"all voters": func(*simulation, string) bool { return false },
-		"a follower is down": func(b *simulation, leader string) bool {
+	for name, disturb := range map[string]func(f *sim.Fleet, leader string) (leaderDies bool){
+		"all voters": func(*sim.Fleet, string) bool { return false },
+		"a follower is down": func(f *sim.Fleet, leader string) bool {
 			for _, name := range []string{"n1", "n2"} {
 				if name != leader {
-					b.hosts[name].Down()
+					f.Hosts[name].Down()
 					break
 				}
 			}
 			return false
 		},
-		"the leader dies before it answers": func(*simulation, string) bool { return true },
+		"the leader dies before it answers": func(*sim.Fleet, string) bool { return true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newVerboseFleet(t)
-				defer b.stopAll()
-				leader := b.awaitLeader("")
-				dies := disturb(b, leader)
-				c := b.client()
+				f := newVerboseFleet(t)
+				defer f.StopAll()
+				leader := f.AwaitLeader()
+				dies := disturb(f, leader)
+				c := f.Client()
 				defer c.Close()
 				heard := make(chan int, 1) // how many outputs there were
-				b.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
+				f.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 					if name == leader && p == failpoint.Decided && dies {
-						if err := b.killNow(b.running()[leader], leader, false); err != nil {
-							b.t.Error(err)
+						if err := f.TryKill(f.Running()[leader], leader, false); err != nil {
+							f.T.Error(err)
 						}
 					}
 					if name != "n4" || p != failpoint.Acknowledge {
 						return
 					}
-					refs := b.running()["n4"].space.Blobs.List()
+					refs := f.Running()["n4"].Blobs().List()
 					for _, ref := range refs {
-						holders := b.holders(ref.Digest)
+						holders := holdersOf(f, ref.Digest)
 						if dies {
 							holders = slices.DeleteFunc(holders, func(n string) bool { return n == leader })
 						}
@@ -119,18 +121,18 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 					}
 					heard <- len(refs)
 				})
-				b.mustSend(c)
+				f.Send(c)
 				if n := <-heard; n != 2 {
 					t.Errorf("%d blobs of a command that printed 36 kB", n)
 				}
-				b.onFailpoint(nil)
-				for name, n := range b.running() {
-					if m := n.voter.Load(); m != nil && len(quorumPart[*outputcopy.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
-						t.Errorf("%s warns: %v", name, quorumPart[*outputcopy.Replicator](m).Warnings())
+				f.OnFailpoint(nil)
+				for name, n := range f.Running() {
+					if m := n.Voter(); m != nil && len(sim.QuorumPart[*outputcopy.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
+						t.Errorf("%s warns: %v", name, sim.QuorumPart[*outputcopy.Replicator](m).Warnings())
 					}
 				}
 				if dies {
-					b.reap(leader)
+					f.Reap(leader)
 				}
 			})
 		})
@@ -143,11 +145,11 @@ func TestOutputOnOneVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newVerboseFleet(t)
-		defer b.stopAll()
-		leader := b.awaitLeader("")
-		talk := b.config
-		b.config = func(name string, c *Config) {
+		f := newVerboseFleet(t)
+		defer f.StopAll()
+		leader := f.AwaitLeader()
+		talk := f.Configure
+		f.Configure = func(name string, c *node.Config) {
 			talk(name, c)
 			c.DiskBudget = 1
 		}
@@ -155,37 +157,37 @@ func TestOutputOnOneVoter(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			if name != leader {
 				others = append(others, name)
-				b.crash(name)
-				b.start(name)
-				b.ready(name)
+				f.Crash(name)
+				f.Start(name)
+				f.AwaitReady(name)
 			}
 		}
 		time.Sleep(time.Minute)
-		for now := b.awaitLeader(""); now != leader; now = b.awaitLeader("") { // a restarted voter may trigger an election
-			b.nodes[now].voter.Load().HandOver(t.Context())
+		for now := f.AwaitLeader(); now != leader; now = f.AwaitLeader() { // a restarted voter may trigger an election
+			f.Nodes[now].Voter().HandOver(t.Context())
 			time.Sleep(time.Second)
 		}
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
+		id := f.Send(c)
 		began := time.Now()
-		b.until("n4 has heard that its result is decided", func() bool { return slices.Contains(b.reached(id, "n4"), failpoint.Acknowledge) })
+		f.Await(10*time.Minute, "n4 has heard that its result is decided", func() bool { return slices.Contains(f.FailpointsReached(id, "n4"), failpoint.Acknowledge) })
 		if took := time.Since(began); took > time.Minute {
 			t.Errorf("n4 got the acknowledgment after %s", took)
 		}
 		warned := func() bool {
-			return slices.ContainsFunc(b.nodes[leader].statusReport.HostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
+			return slices.ContainsFunc(f.Nodes[leader].StatusReport.HostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
 		}
 		if !warned() {
 			t.Errorf("%s does not warn that it has the only copy of the output", leader)
 		}
-		b.config = talk
-		b.crash(others[0])
-		b.start(others[0])
-		b.ready(others[0])
-		b.until("the copies are made", func() bool { return !warned() })
-		for _, d := range b.outputs(id) {
-			if holders := b.holders(d); len(holders) != 2 {
+		f.Configure = talk
+		f.Crash(others[0])
+		f.Start(others[0])
+		f.AwaitReady(others[0])
+		f.Await(10*time.Minute, "the copies are made", func() bool { return !warned() })
+		for _, d := range outputsOf(f, id) {
+			if holders := holdersOf(f, d); len(holders) != 2 {
 				t.Errorf("blob %s is on %v", d, holders)
 			}
 		}

@@ -1,7 +1,8 @@
-package node
+package commands
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // TestTreeOfWholeNodes sends a command through relays over real TLS and HTTP/2. Offline hosts
@@ -18,24 +20,24 @@ func TestTreeOfWholeNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 80
-		b := newSimulation(t, 1, hosts-1)
-		defer b.stopAll()
+		f := sim.New(t, 1, hosts-1)
+		defer f.StopAll()
 		time.Sleep(time.Minute) // every host is in gossip and was dialed
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
 
 		carried := func() (orders int64) {
-			for _, n := range b.nodes {
-				orders += n.commands.Carried()
+			for _, n := range f.Nodes {
+				orders += n.Commands.Carried()
 			}
 			return orders
 		}
 		send := func(dead int) {
 			t.Helper()
 			before := carried()
-			id := b.mustSend(c)
-			cmd, _ := b.await(id)
-			if got := b.checkInvariants(id); got[fleet.Success] != hosts-dead {
+			id := f.Send(c)
+			cmd, _ := f.AwaitCommand(id)
+			if got := f.CheckInvariants(id); got[fleet.Success] != hosts-dead {
 				t.Errorf("states %v, want %d successes", got, hosts-dead)
 			}
 			took := time.Duration(cmd.Ended - cmd.Created)
@@ -43,16 +45,16 @@ func TestTreeOfWholeNodes(t *testing.T) {
 			if n := carried() - before; n < hosts/2 {
 				t.Errorf("%d orders through the tree", n)
 			}
-			if dead == 0 && took > 3*runTime {
+			if dead == 0 && took > 3*sim.RunTime {
 				t.Errorf("it took %s", took)
 			}
 		}
 		send(0)
-		if blamed := b.nodes["n1"].voter.Load().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
+		if blamed := f.Nodes["n1"].Voter().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 		for i := range 8 {
-			b.crash(fmt.Sprintf("n%d", 10+i))
+			f.Crash(fmt.Sprintf("n%d", 10+i))
 		}
 		send(8)
 	})
@@ -65,57 +67,58 @@ func TestPacedThroughRelays(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 9
-		b := newSimulationWith(t, 1, hosts, simulationOptions{direct: 3})
-		defer b.stopAll()
+		f := sim.NewWith(t, 1, hosts, sim.Options{Direct: 3})
+		defer f.StopAll()
 		time.Sleep(time.Minute) // every host is in gossip and was dialed
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
+		var mu sync.Mutex // guards relays
 		relays := map[string]bool{}
-		b.onFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
+		f.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
+			mu.Lock()
+			defer mu.Unlock()
 			if p == failpoint.Relay {
 				relays[name] = true
 			}
 		})
 		var names []string // all but the leader, which would be a relay too
-		for name := range b.hosts {
+		for name := range f.Hosts {
 			if name != "n1" {
 				names = append(names, name)
 			}
 		}
-		id := b.sendPaced(c, "1", "100%", names...)
-		b.until("all but the first wait", func() bool {
-			cmd := b.nodes["n1"].voter.Load().Store().Command(id)
+		id := f.SendPaced(c, "1", "100%", names...)
+		f.Await(10*time.Minute, "all but the first wait", func() bool {
+			cmd := f.Nodes["n1"].Voter().Store().Command(id)
 			return cmd.Count(fleet.Pending) == 0
 		})
-		b.mu.Lock()
+		mu.Lock()
 		cut := 0
-		for name, h := range b.hosts {
+		for name, h := range f.Hosts {
 			if !relays[name] && name != "n1" {
-				b.net.Cut(b.hosts["n1"], h)
+				f.Net.Cut(f.Hosts["n1"], h)
 				cut++
 			}
 		}
-		b.mu.Unlock()
+		mu.Unlock()
 		if cut < hosts/2 {
 			t.Fatalf("only %d hosts are behind relays: %v", cut, relays)
 		}
-		cmd, states := b.await(id)
+		cmd, states := f.AwaitCommand(id)
 		for name, s := range states {
-			if n := b.ran(id, name); s != fleet.Success || n != 1 {
+			if n := f.TimesRun(id, name); s != fleet.Success || n != 1 {
 				t.Errorf("%s: %s, it ran %d times", name, s, n)
 			}
 		}
-		if peak := b.most(id); peak != 1 {
+		if peak := f.PeakConcurrency(id); peak != 1 {
 			t.Errorf("%d ran at once", peak)
 		}
-		if took := time.Duration(cmd.Ended - cmd.Created); took > (hosts+2)*runTime {
-			t.Errorf("%d hosts one after another, %s each: it took %s", hosts, runTime, took)
+		if took := time.Duration(cmd.Ended - cmd.Created); took > (hosts+2)*sim.RunTime {
+			t.Errorf("%d hosts one after another, %s each: it took %s", hosts, sim.RunTime, took)
 		}
-		b.until("the hosts know that their results are in the log", func() bool {
-			for _, n := range b.nodes {
-				for _, e := range n.commands.Journal.Entries() {
+		f.Await(10*time.Minute, "the hosts know that their results are in the log", func() bool {
+			for _, n := range f.Nodes {
+				for _, e := range n.Commands.Journal.Entries() {
 					if e.Acknowledged == 0 {
 						return false
 					}
@@ -123,7 +126,7 @@ func TestPacedThroughRelays(t *testing.T) {
 			}
 			return true
 		})
-		if blamed := b.nodes["n1"].voter.Load().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
+		if blamed := f.Nodes["n1"].Voter().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 	})

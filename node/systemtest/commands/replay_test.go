@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"testing"
@@ -9,6 +9,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/trust/ticket"
 )
 
@@ -19,17 +20,17 @@ import (
 func TestReplayedTickets(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	inSimulation(t, 3, 2, func(t *testing.T, b *simulation, c *client.Client) {
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 5 {
+	inSimulation(t, 3, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 5 {
 			t.Fatalf("the command: %v", counts)
 		}
 		key := journal.Key{Command: id, Attempt: 1}
-		e, ok := b.nodes[theHost].commands.Journal.Lookup(key)
+		e, ok := f.Nodes[theHost].Commands.Journal.Lookup(key)
 		if !ok {
 			t.Fatal("the host's journal does not have the command")
 		}
-		store := b.nodes[b.awaitLeader("")].voter.Load().Store()
+		store := f.Nodes[f.AwaitLeader()].Voter().Store()
 		cmd := store.Command(id)
 		caught := runcmd.Delivery{
 			Ticket: e.Ticket, Index: e.Index, Path: ticket.NewTree(cmd.Targets).Path(int(e.Index)),
@@ -37,8 +38,8 @@ func TestReplayedTickets(t *testing.T) {
 		}
 		bring := func(when, name string, d runcmd.Delivery, want ...runcmd.State) {
 			t.Helper()
-			b.until(name+" knows the time", func() bool { _, ok := b.nodes[name].clock.FleetTime(); return ok })
-			a, err := b.nodes[name].commands.Deliver(t.Context(), d)
+			f.Await(10*time.Minute, name+" knows the time", func() bool { _, ok := f.Nodes[name].Clock.FleetTime(); return ok })
+			a, err := f.Nodes[name].Commands.Deliver(t.Context(), d)
 			good := false
 			for _, s := range want {
 				good = good || a.State == s
@@ -51,11 +52,11 @@ func TestReplayedTickets(t *testing.T) {
 		bring("at once", theHost, caught, done)
 		time.Sleep(time.Second)
 		bring("after a second", theHost, caught, done)
-		b.crash(theHost)
-		b.start(theHost)
-		b.ready(theHost)
+		f.Crash(theHost)
+		f.Start(theHost)
+		f.AwaitReady(theHost)
 		bring("after a restart", theHost, caught, done)
-		for name := range b.hosts {
+		for name := range f.Hosts {
 			if name == theHost {
 				continue
 			}
@@ -63,8 +64,8 @@ func TestReplayedTickets(t *testing.T) {
 			bring("with another's place", name, caught, done, refused)
 		}
 		later := func(d time.Duration) {
-			for name := range b.hosts {
-				b.skew(name, d)
+			for name := range f.Hosts {
+				f.SetSkew(name, d)
 			}
 			time.Sleep(time.Minute)
 		}
@@ -73,24 +74,24 @@ func TestReplayedTickets(t *testing.T) {
 		later(25 * time.Hour)
 		bring("after 25 hours", theHost, caught, done)
 		later(50 * time.Hour)
-		b.crash(theHost) // a restart prunes the journal
-		b.start(theHost)
-		b.ready(theHost)
-		b.until("the journal has forgotten the command", func() bool { _, ok := b.nodes[theHost].commands.Journal.Lookup(key); return !ok })
+		f.Crash(theHost) // a restart prunes the journal
+		f.Start(theHost)
+		f.AwaitReady(theHost)
+		f.Await(10*time.Minute, "the journal has forgotten the command", func() bool { _, ok := f.Nodes[theHost].Commands.Journal.Lookup(key); return !ok })
 		bring("when it is forgotten", theHost, caught, refused)
 		time.Sleep(time.Minute)
-		for name := range b.hosts {
-			if n := b.ran(id, name); n != 1 {
+		for name := range f.Hosts {
+			if n := f.TimesRun(id, name); n != 1 {
 				t.Errorf("it ran %d times on %s", n, name)
 			}
 		}
-		other := newSimulation(t, 1, 0)
-		defer other.stopAll()
-		other.until("the time", func() bool { _, ok := other.nodes["n1"].clock.FleetTime(); return ok })
-		if a, err := other.nodes["n1"].commands.Deliver(t.Context(), caught); err != nil || a.State != refused || len(a.Result) > 0 {
+		other := sim.New(t, 1, 0)
+		defer other.StopAll()
+		other.Await(10*time.Minute, "the time", func() bool { _, ok := other.Nodes["n1"].Clock.FleetTime(); return ok })
+		if a, err := other.Nodes["n1"].Commands.Deliver(t.Context(), caught); err != nil || a.State != refused || len(a.Result) > 0 {
 			t.Errorf("to a host of another fleet: %+v, %v", a, err)
 		}
-		if n := other.ran(id, "n1"); n != 0 {
+		if n := other.TimesRun(id, "n1"); n != 0 {
 			t.Errorf("it ran %d times in another fleet", n)
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // TestResultsBypassAnUnreachableLeader checks that a host soon reports its result through
@@ -15,26 +16,26 @@ func TestResultsBypassAnUnreachableLeader(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		b.childDuration = 10 * time.Second
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		f.SetRunTime(10 * time.Second)
 		time.Sleep(time.Minute) // wait until every host knows the voters
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
-		leader := b.awaitLeader("")
-		id := b.mustSend(c)
+		leader := f.AwaitLeader()
+		id := f.Send(c)
 		time.Sleep(9800 * time.Millisecond) // until just before the commands finish
-		b.net.Isolate(b.hosts[leader])
-		b.awaitLeader(leader)
+		f.Net.Isolate(f.Hosts[leader])
+		f.AwaitLeaderOtherThan(leader)
 		began := time.Now()
-		for b.row(id, "n4").State != fleet.Success {
+		for f.Invocation(id, "n4").State != fleet.Success {
 			if took := time.Since(began); took > 12*time.Second {
 				t.Fatalf("no result of n4 %s after there is a new leader", took)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		t.Logf("after %s", time.Since(began))
-		b.net.HealAll()
-		b.checkInvariants(id)
+		f.Net.HealAll()
+		f.CheckInvariants(id)
 	})
 }

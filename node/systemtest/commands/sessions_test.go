@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"context"
@@ -11,17 +11,19 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/sessions"
+	"fleet/node/sim"
 	"fleet/node/system/process"
 )
 
 // failCommands simulates logins in which every command fails at once, with exit code 255.
-func failCommands(testEnded <-chan struct{}) func(string, *Config) {
-	return func(_ string, c *Config) {
+func failCommands(testEnded <-chan struct{}) func(string, *node.Config) {
+	return func(_ string, c *node.Config) {
 		c.Starter = func(_ context.Context, spec process.Spec) (process.Exit, error) {
 			_, err := spec.Stdin.Write([]byte{0})
 			err = errors.Join(err, spec.Stdin.Close())
@@ -32,18 +34,18 @@ func failCommands(testEnded <-chan struct{}) func(string, *Config) {
 }
 
 // execOn makes the calls of "fleet exec", and returns the time until the exit code arrives.
-func (b *simulation) execOn(host, cache string, seen *identity.Trust, oneProgram bool) time.Duration {
-	t := b.t
+func execOn(f *sim.Fleet, host, cache string, seen *identity.Trust, oneProgram bool) time.Duration {
+	t := f.T
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	began := time.Now()
-	o := sessions.Options{Dial: b.host.DialContext, OneProgram: oneProgram}
+	o := sessions.Options{Dial: f.OperatorHost.DialContext, OneProgram: oneProgram}
 	opts := client.Options{Dial: o.Dial, SeenTrust: seen.Raw(), KeepTrust: func(fleet.PublicKey, *identity.Trust) {}}
 	if oneProgram {
-		o.Prepare(ctx, b.cred, &opts, host, cache)
+		o.Prepare(ctx, f.Credential, &opts, host, cache)
 	}
-	api, err := client.Open(ctx, b.cred, opts)
+	api, err := client.Open(ctx, f.Credential, opts)
 	testcheck.NoError(t, err)
 	defer api.Close()
 	s, err := sessions.Open(ctx, api, host, o)
@@ -78,20 +80,20 @@ func TestSessionRoundTrips(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulationWith(t, 3, 1, simulationOptions{config: failCommands(t.Context().Done())})
-				defer b.stopAll()
-				admin := b.client()
+				f := sim.NewWith(t, 3, 1, sim.Options{Configure: failCommands(t.Context().Done())})
+				defer f.StopAll()
+				admin := f.Client()
 				defer admin.Close()
-				seen, cache, far := b.trust(admin), t.TempDir(), b.host
+				seen, cache, far := f.Trust(admin), t.TempDir(), f.OperatorHost
 				if c.farHost {
-					far = b.hosts["n4"]
+					far = f.Hosts["n4"]
 				}
-				b.net.SetLatency(0)
+				f.Net.SetLatency(0)
 				far.SetDistance(trip / 2)
-				b.hosts["n4"].Firewall(c.firewall)
+				f.Hosts["n4"].Firewall(c.firewall)
 				for i, want := range []int{c.ssh, c.first, c.cached} {
 					time.Sleep(2 * time.Minute) // the fleet adapts to the firewall, and idle connections close
-					took := b.execOn("n4", cache, seen, i > 0)
+					took := execOn(f, "n4", cache, seen, i > 0)
 					t.Logf("session %d: %.2f round trips", i+1, took.Seconds()/trip.Seconds())
 					if got := int(took.Round(trip) / trip); got > want {
 						t.Errorf("session %d took %d round trips, want at most %d", i+1, got, want)
@@ -106,21 +108,21 @@ func TestSessionRoundTrips(t *testing.T) {
 func TestSessionIgnoresWrongCachedHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulationWith(t, 1, 1, simulationOptions{config: failCommands(t.Context().Done())})
-		defer b.stopAll()
-		admin := b.client()
+		f := sim.NewWith(t, 1, 1, sim.Options{Configure: failCommands(t.Context().Done())})
+		defer f.StopAll()
+		admin := f.Client()
 		defer admin.Close()
-		seen, cache := b.trust(admin), t.TempDir()
-		b.execOn("n2", cache, seen, true)
+		seen, cache := f.Trust(admin), t.TempDir()
+		execOn(f, "n2", cache, seen, true)
 		files, err := filepath.Glob(filepath.Join(cache, ".hosts", "*"))
 		if err != nil || len(files) != 1 {
 			t.Fatalf("cached %v: %v", files, err)
 		}
-		n1, n2 := string(b.id("n1")), string(b.id("n2"))
-		for _, wrong := range []string{n1 + " " + b.addr("n1"), n2 + " " + b.addr("n1"), n2 + " 10.0.7.7:7790", "damaged"} {
+		n1, n2 := string(f.ID("n1")), string(f.ID("n2"))
+		for _, wrong := range []string{n1 + " " + f.Address("n1"), n2 + " " + f.Address("n1"), n2 + " 10.0.7.7:7790", "damaged"} {
 			testcheck.NoError(t, os.WriteFile(files[0], []byte(wrong), 0o600))
-			b.execOn("n2", cache, seen, true)
-			if got, err := os.ReadFile(files[0]); string(got) != n2+" "+b.addr("n2")+"\n" {
+			execOn(f, "n2", cache, seen, true)
+			if got, err := os.ReadFile(files[0]); string(got) != n2+" "+f.Address("n2")+"\n" {
 				t.Errorf("after %q, the cache has %q: %v", wrong, got, err)
 			}
 		}
@@ -130,17 +132,17 @@ func TestSessionIgnoresWrongCachedHost(t *testing.T) {
 func TestPrefetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 0)
-		defer b.stopAll()
-		admin := b.client()
+		f := sim.New(t, 1, 0)
+		defer f.StopAll()
+		admin := f.Client()
 		defer admin.Close()
-		seen, lookup := b.trust(admin).Raw(), fleet.DescribeNodesRequest{Nodes: []string{"n1"}, Brief: true}
-		opts := client.Options{Dial: b.host.DialContext, Prefetch: &lookup, KeepTrust: func(fleet.PublicKey, *identity.Trust) {}}
+		seen, lookup := f.Trust(admin).Raw(), fleet.DescribeNodesRequest{Nodes: []string{"n1"}, Brief: true}
+		opts := client.Options{Dial: f.OperatorHost.DialContext, Prefetch: &lookup, KeepTrust: func(fleet.PublicKey, *identity.Trust) {}}
 		for _, known := range []bool{false, true} {
 			if known {
 				opts.SeenTrust = seen
 			}
-			api, err := client.Open(t.Context(), b.cred, opts)
+			api, err := client.Open(t.Context(), f.Credential, opts)
 			testcheck.NoError(t, err)
 			for call := range 2 {
 				var found fleet.DescribeNodesResult
@@ -152,7 +154,7 @@ func TestPrefetch(t *testing.T) {
 			}
 			api.Close()
 		}
-		stranger := b.cred
+		stranger := f.Credential
 		stranger.Operator = "stranger"
 		_, err := client.Open(t.Context(), stranger, opts)
 		testcheck.Error(t, err, fleet.Unauthenticated, "is not known to the fleet")

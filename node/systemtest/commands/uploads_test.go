@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"bytes"
@@ -12,12 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/command/archive"
 	"fleet/node/feature/s3export"
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/system/outbound/s3test"
 	"fleet/node/system/process"
 	"fleet/raftfsm/entry"
@@ -33,7 +35,7 @@ func TestUploadOutput(t *testing.T) {
 	server := s3test.StartPublic(t) // no authentication, because request signatures would carry the simulated time
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("0123456789\n", 10000)
-		b := newSimulationWith(t, 1, 1, simulationOptions{config: func(name string, c *Config) {
+		f := sim.NewWith(t, 1, 1, sim.Options{Configure: func(name string, c *node.Config) {
 			run := c.Starter
 			c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 				// Put the large output on stdout, so that its blob is fetched before the first upload.
@@ -43,13 +45,13 @@ func TestUploadOutput(t *testing.T) {
 				return run(ctx, spec)
 			}
 		}})
-		defer b.stopAll()
-		c := b.client()
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		b.await(id)
-		voter, host := b.nodes["n1"].voter.Load(), b.nodes["n2"].ID()
-		row := b.row(id, "n2")
+		id := f.Send(c)
+		f.AwaitCommand(id)
+		voter, host := f.Nodes["n1"].Voter(), f.Nodes["n2"].ID()
+		row := f.Invocation(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
 			u, err := s3export.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
 				Location: "s3://bucket/" + prefix, Endpoint: server.Endpoint,
@@ -64,22 +66,22 @@ func TestUploadOutput(t *testing.T) {
 		testcheck.NoError(t, upload("new", id))
 		testcheck.NoError(t, upload("new/", id))
 
-		b.advanceClocks(entry.SealedAfter)
+		f.AdvanceClocks(entry.SealedAfter)
 		time.Sleep(3 * archive.Every)
-		if !b.archivedOn("n1", id) {
+		if !archivedOn(f, "n1", id) {
 			t.Fatal("the command was not archived")
 		}
 		testcheck.NoError(t, upload("archived", id))
 
 		detail, err := voter.Detail(t.Context(), voter.Store().Command(id), &row)
 		testcheck.NoError(t, err)
-		for _, n := range b.nodes {
-			testcheck.NoError(t, n.space.Blobs.Remove(detail.Steps[0].Stdout.Blob))
+		for _, n := range f.Nodes {
+			testcheck.NoError(t, n.Blobs().Remove(detail.Steps[0].Stdout.Blob))
 		}
 		if err := upload("lost", id); !isRejected(err) {
 			t.Errorf("output that no host has: %v", err)
 		}
-		b.crash("n2")
+		f.Crash("n2")
 		if err := upload("lost", id); err == nil || isRejected(err) {
 			t.Errorf("output that an offline host may have: %v", err)
 		}
@@ -100,13 +102,13 @@ func TestUploadOutput(t *testing.T) {
 func TestCompleteRecording(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
 		const whole, gap, none = "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002", "00000000-0000-4000-8000-000000000003"
 		store := func(id fleet.CommandID, n uint32, voters ...string) {
 			for _, name := range voters {
-				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].voter.Load()
-				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(b.nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
+				from := f.Nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].Voter()
+				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(f.Nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
 				testcheck.NoError(t, err)
 			}
 		}
@@ -116,7 +118,7 @@ func TestCompleteRecording(t *testing.T) {
 		check := func(id fleet.CommandID, chunks int, kind fleet.Kind) {
 			t.Helper()
 			var got bytes.Buffer
-			err := b.nodes["n1"].voter.Load().CompleteRecording(t.Context(), id, &got)
+			err := f.Nodes["n1"].Voter().CompleteRecording(t.Context(), id, &got)
 			if chunks > 0 && (err != nil || strings.Count(got.String(), "chunk") != chunks) || chunks == 0 && fleet.KindOf(err) != kind {
 				t.Errorf("got %q, %v", got.String(), err)
 			}
@@ -124,10 +126,10 @@ func TestCompleteRecording(t *testing.T) {
 		check(whole, 2, 0)
 		check(gap, 1, 0) // no voter has more of the recording
 		check(none, 0, fleet.NotFound)
-		b.crash("n2")
+		f.Crash("n2")
 		check(whole, 2, 0)
 		check(gap, 0, fleet.Unavailable)
-		b.crash("n3")
+		f.Crash("n3")
 		check(whole, 0, fleet.Unavailable)
 		check(none, 0, fleet.Unavailable)
 	})

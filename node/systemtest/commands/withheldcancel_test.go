@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"context"
@@ -11,19 +11,20 @@ import (
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 )
 
 // TestLeaderWithholdsCancel has the leader commit a cancel without delivering it. The other
 // voters must deliver it.
 func TestLeaderWithholdsCancel(t *testing.T) {
 	t.Parallel()
-	inSimulation(t, 3, 3, func(t *testing.T, b *simulation, c *client.Client) {
-		leader := b.awaitLeader("")
+	inSimulation(t, 3, 3, func(t *testing.T, f *sim.Fleet, c *client.Client) {
+		leader := f.AwaitLeader()
 		evil := "n1"
 		if leader == evil {
 			evil = "n2"
 		}
-		m := b.nodes[evil].voter.Load()
+		m := f.Nodes[evil].Voter()
 		m.Delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
 			Store: m.Store, Propose: m.Control.Propose, Collect: m.Signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
@@ -33,22 +34,22 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 				return nil, errors.New("withheld")
 			},
-			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: b.nodes[evil].log,
+			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: f.Nodes[evil].Config.Logger,
 		})
-		if err := b.nodes[leader].raftMember().Raft.TransferTo(t.Context(), b.nodes[evil].ID()); err != nil {
+		if err := f.Nodes[leader].RaftMember().Raft.TransferTo(t.Context(), f.Nodes[evil].ID()); err != nil {
 			t.Fatal(err)
 		}
-		b.until("the evil one leads", func() bool { return b.leader() == evil })
-		id := b.started(c, "n1", "n2", "n3", "n4", "n5", "n6")
+		f.Await(10*time.Minute, "the evil one leads", func() bool { return f.Leader() == evil })
+		id := f.SendAndAwaitRunning(c, "n1", "n2", "n3", "n4", "n5", "n6")
 		begin := time.Now()
-		if err := b.cancel(c, id); err != nil {
+		if err := cancelCommand(f, c, id); err != nil {
 			t.Fatal(err)
 		}
-		counts := b.checkInvariants(id)
+		counts := f.CheckInvariants(id)
 		if took := time.Since(begin); counts[fleet.Cancelled] != 6 || took > 30*time.Second {
 			t.Errorf("after %s: %v", took, counts)
 		}
-		if b.leader() != evil {
+		if f.Leader() != evil {
 			t.Error("another led at the end: that shows nothing")
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"strings"
@@ -10,6 +10,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/folders"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/raftfsm/entry"
@@ -19,9 +20,9 @@ func TestApplyBelowChangeLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const voters, otherHosts, withContents = 1, 0, false
-		b := newSimulationWith(t, voters, otherHosts, simulationOptions{levels: map[string]uint32{"n1": entry.ChangeLevel - 1}})
-		defer b.stopAll()
-		api, err := client.Open(t.Context(), b.cred, client.Options{Dial: b.host.DialContext})
+		f := sim.NewWith(t, voters, otherHosts, sim.Options{Levels: map[string]uint32{"n1": entry.ChangeLevel - 1}})
+		defer f.StopAll()
+		api, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext})
 		testcheck.NoError(t, err)
 		defer api.Close()
 

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"cmp"
@@ -17,6 +17,7 @@ import (
 	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/auditformat"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 )
 
@@ -29,7 +30,7 @@ type auditLoad struct {
 // TestAuditCost measures the proposal throughput of three voters with the audit trail and, at
 // level 4, without. It uses real time, TLS and files, and needs an idle machine:
 //
-//	FLEET_TEST_AUDIT_COST=5 go test ./node -run '^TestAuditCost$' -v
+//	FLEET_TEST_AUDIT_COST=5 go test ./node/systemtest/consensus -run '^TestAuditCost$' -v
 func TestAuditCost(t *testing.T) {
 	rounds, _ := strconv.Atoi(os.Getenv("FLEET_TEST_AUDIT_COST"))
 	if rounds < 1 {
@@ -43,11 +44,11 @@ func TestAuditCost(t *testing.T) {
 	const turns = auditformat.SegmentLines / turnSize
 	for range rounds {
 		t.Run("round", func(t *testing.T) {
-			fleets := [2]*simulation{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
+			fleets := [2]*sim.Fleet{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
 			for i, load := range loads {
 				for turn := range turns {
 					for _, f := range rand.Perm(2) {
-						took[i][f] += fleets[f].timeProposals(load, i*turns+turn)
+						took[i][f] += timeProposals(fleets[f], load, i*turns+turn)
 					}
 				}
 			}
@@ -60,49 +61,49 @@ func TestAuditCost(t *testing.T) {
 	}
 }
 
-func newFleetAt(t *testing.T, level uint32) *simulation {
-	b := newSimulationWith(t, 3, 0, simulationOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
+func newFleetAt(t *testing.T, level uint32) *sim.Fleet {
+	f := sim.NewWith(t, 3, 0, sim.Options{Levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
 	t.Cleanup(func() {
-		for _, n := range b.nodes {
-			n.life.End(lifecycle.ErrStopped)
+		for _, n := range f.Nodes {
+			n.Lifecycle.End(lifecycle.ErrStopped)
 			<-n.Done()
 		}
 	})
-	b.net.SetLatency(0)
-	b.wait(time.Minute, "the level is reached", func() bool { return b.nodes["n1"].StateMachine().Store().Features() == level })
-	return b
+	f.Net.SetLatency(0)
+	f.Await(time.Minute, "the level is reached", func() bool { return f.Nodes["n1"].StateMachine().Store().Features() == level })
+	return f
 }
 
 const turnSize = 128
 
 // timeProposals returns the time for one turn, until every voter has written its lines.
-func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
+func timeProposals(f *sim.Fleet, load auditLoad, series int) time.Duration {
 	entries := make([]entry.Body, turnSize)
 	for i := range entries {
-		entries[i] = b.signedEntry(load.operation, series*len(entries)+i)
+		entries[i] = signedEntry(f, load.operation, series*len(entries)+i)
 	}
-	leader := b.nodes[b.awaitLeader("")].voter.Load()
+	leader := f.Nodes[f.AwaitLeader()].Voter()
 	began := time.Now()
 	var wg sync.WaitGroup
 	for first := 0; first < load.callers && !load.unchecked; first++ {
 		wg.Go(func() {
 			for i := first; i < len(entries); i += load.callers {
 				a := entries[i].(interface{ Signed() *entry.Authority }).Signed()
-				if _, err := leader.Control.Mutate(b.t.Context(), load.operation, a.Request, a.Proof); err != nil {
-					b.t.Error(err)
+				if _, err := leader.Control.Mutate(f.T.Context(), load.operation, a.Request, a.Proof); err != nil {
+					f.T.Error(err)
 					return
 				}
 			}
 		})
 	}
 	if wg.Wait(); load.unchecked {
-		b.proposeAll(load.callers, entries)
+		proposeAll(f, load.callers, entries)
 	}
-	for _, n := range b.nodes {
-		m := n.voter.Load()
+	for _, n := range f.Nodes {
+		m := n.Voter()
 		wg.Go(func() {
-			if err := cmp.Or(m.Member.FSM.WaitApplied(b.t.Context(), leader.Member.FSM.Applied()), m.Trail().Flush()); err != nil {
-				b.t.Error(err)
+			if err := cmp.Or(m.Member.FSM.WaitApplied(f.T.Context(), leader.Member.FSM.Applied()), m.Trail().Flush()); err != nil {
+				f.T.Error(err)
 			}
 		})
 	}
@@ -111,7 +112,7 @@ func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
 }
 
 // signedEntry returns a change that writes one line, or a command that matches no host and writes two.
-func (b *simulation) signedEntry(operation string, serial int) entry.Body {
+func signedEntry(f *sim.Fleet, operation string, serial int) entry.Body {
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	nobody := []fleet.Target{{Key: "tag:role", Values: []string{"none"}}}
 	var request any = entry.PutTargetV1{Name: "web", Targets: nobody, Description: fmt.Sprint(serial)}
@@ -122,9 +123,9 @@ func (b *simulation) signedEntry(operation string, serial int) entry.Body {
 		}
 	}
 	body, err := json.Marshal(request)
-	testcheck.NoError(b.t, err)
-	a := entry.Authority{Stamp: time.Now().UnixNano(), Request: body, Proof: identity.SignProof(b.cred.Key, identity.Proof{
-		Fleet: b.cred.Fleet, Operator: b.cred.Operator, Key: b.cred.Key.Public().ID(), Operation: operation, Body: fleet.Sum(body),
+	testcheck.NoError(f.T, err)
+	a := entry.Authority{Stamp: time.Now().UnixNano(), Request: body, Proof: identity.SignProof(f.Credential.Key, identity.Proof{
+		Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Key: f.Credential.Key.Public().ID(), Operation: operation, Body: fleet.Sum(body),
 		Nonce: [16]byte{byte(serial), byte(serial >> 8), byte(serial >> 16)}, NotAfter: time.Now().Add(5 * time.Minute).UnixNano(),
 	})}
 	if operation == "PutTarget" {

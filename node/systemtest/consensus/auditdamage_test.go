@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/auditformat"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
@@ -21,26 +22,26 @@ import (
 func TestEventsFromADamagedVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
-		t := f.t
-		f.awaitSameTrail(1, "n1", "n2", "n3")
+	sim.Run(t, 3, 0, sim.Options{}, func(f *sim.Fleet) {
+		t := f.T
+		awaitSameTrail(f, 1, "n1", "n2", "n3")
 		const total = 2100
 		var entries []entry.Body
 		for range total / 50 {
-			e := &entry.Notes{Stamp: time.Now().UnixNano(), Voter: f.id("n1"), Notes: make([]entry.Note, 50)}
+			e := &entry.Notes{Stamp: time.Now().UnixNano(), Voter: f.ID("n1"), Notes: make([]entry.Note, 50)}
 			for i := range e.Notes {
 				e.Notes[i].Activity = fleet.Activity{Kind: fleet.AuditRead, Action: "Test", Operator: "kim"}
 			}
 			entries = append(entries, e)
 		}
-		f.proposeAll(1, entries)
+		proposeAll(f, 1, entries)
 		time.Sleep(2 * time.Minute)
 		list := func(voters ...string) (events int, missing uint64) {
-			o := client.Options{Dial: f.host.DialContext}
+			o := client.Options{Dial: f.OperatorHost.DialContext}
 			for _, name := range voters {
-				o.Addresses = append(o.Addresses, f.addr(name))
+				o.Addresses = append(o.Addresses, f.Address(name))
 			}
-			c, err := client.Open(t.Context(), f.cred, o)
+			c, err := client.Open(t.Context(), f.Credential, o)
 			testcheck.NoError(t, err)
 			defer c.Close()
 			testcheck.NoError(t, c.Events(t.Context(), fleet.ListEventsRequest{On: []string{"audit"}}, func(b *client.EventBatch) error {
@@ -54,7 +55,7 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 			}))
 			return events, missing
 		}
-		file := filepath.Join(f.data("n1"), audit.Dir, "000000001025.jsonl")
+		file := filepath.Join(f.DataDir("n1"), audit.Dir, "000000001025.jsonl")
 		_, text, err := audit.Open(filepath.Dir(file)).File(1)
 		testcheck.NoError(t, err)
 
@@ -72,12 +73,12 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		if events, missing := list("n1", "n2"); events != total || missing != 0 {
 			t.Errorf("with an edited file: %d events, %d lines missing", events, missing)
 		}
-		f.wait(2*time.Minute, "the status warns", func() bool {
+		f.Await(2*time.Minute, "the status warns", func() bool {
 			time.Sleep(time.Second)
-			return f.warning(warning.AuditDamaged.Code) != ""
+			return f.Warning(warning.AuditDamaged.Code) != ""
 		})
-		f.awaitSameTrail(1, "n1", "n2", "n3")
-		c := f.client()
+		awaitSameTrail(f, 1, "n1", "n2", "n3")
+		c := f.Client()
 		defer c.Close()
 		got, err := c.VerifyAudit(t.Context())
 		testcheck.NoError(t, err)

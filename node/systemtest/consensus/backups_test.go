@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"fmt"
@@ -16,49 +16,50 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 )
 
 // vault holds the backups of a simulation's voters. As on real hosts, each voter has its own
 // directory for the configured path.
 type vault struct {
-	*simulation
+	*sim.Fleet
 	c   *client.Client
 	key *age.X25519Identity
 }
 
 // describe returns the API view of the only schedule.
 func (v *vault) describe() fleet.BackupScheduleView {
-	v.t.Helper()
+	v.T.Helper()
 	var all fleet.DescribeBackupSchedulesResult
-	if err := v.c.Call(v.t.Context(), "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &all); err != nil {
-		v.t.Fatal(err)
+	if err := v.c.Call(v.T.Context(), "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &all); err != nil {
+		v.T.Fatal(err)
 	}
 	if len(all.Schedules) != 1 {
-		v.t.Fatalf("schedules: %+v", all.Schedules)
+		v.T.Fatalf("schedules: %+v", all.Schedules)
 	}
 	return all.Schedules[0]
 }
 
 // good reads every backup in a directory, grouped by voter name.
 func (v *vault) good(dir string) map[string][]*backup.Backup {
-	v.t.Helper()
+	v.T.Helper()
 	paths, err := filepath.Glob(filepath.Join(dir, "*"))
 	if err != nil {
-		v.t.Fatal(err)
+		v.T.Fatal(err)
 	}
 	all := map[string][]*backup.Backup{}
 	for _, path := range paths {
 		f, err := os.Open(path)
 		if err != nil {
-			v.t.Fatal(err)
+			v.T.Fatal(err)
 		}
 		b, err := backup.Read(f, v.key)
 		if err != nil || !b.SignerKnown() {
-			v.t.Fatalf("%s: %v", path, err)
+			v.T.Fatalf("%s: %v", path, err)
 		}
 		if err := f.Close(); err != nil {
-			v.t.Fatal(err)
+			v.T.Fatal(err)
 		}
 		name := b.State().Node(b.Voter()).Name
 		all[name] = append(all[name], b)
@@ -73,13 +74,13 @@ func TestScheduledBackups(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
 		key, err := age.GenerateX25519Identity()
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := &vault{simulation: b, c: b.client(), key: key}
+		v := &vault{Fleet: f, c: f.Client(), key: key}
 		defer v.c.Close()
 		dir := filepath.Join(t.TempDir(), "backups")
 		req := fleet.ScheduleBackupRequest{Name: "often", Schedule: "rate(5 minutes)", Directory: dir, Keep: 4, Recipients: []string{key.Recipient().String()}}
@@ -108,11 +109,11 @@ func TestScheduledBackups(t *testing.T) {
 			if err := v.c.Call(t.Context(), "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(fmt.Sprint("t", round)), NodeSet: "n1"}, nil); err != nil {
 				t.Fatal(err)
 			}
-			leader := b.awaitLeader("")
-			b.crash(leader)
+			leader := f.AwaitLeader()
+			f.Crash(leader)
 			time.Sleep(3 * time.Minute) // sometimes long enough to miss a backup
-			b.start(leader)
-			b.ready(leader)
+			f.Start(leader)
+			f.AwaitReady(leader)
 			time.Sleep(4 * time.Minute)
 			for _, voter := range v.describe().Voters {
 				if age := time.Since(time.Unix(0, voter.Last.Nanos())); age > 6*time.Minute+time.Second || voter.Problem != "" {
@@ -121,7 +122,7 @@ func TestScheduledBackups(t *testing.T) {
 			}
 		}
 		good := v.good(dir)
-		for name := range b.hosts {
+		for name := range f.Hosts {
 			all := good[name]
 			if len(all) != 4 {
 				t.Errorf("%s keeps %d", name, len(all))

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"testing"
@@ -7,26 +7,27 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 func TestQuorumAddWithAClosedPort(t *testing.T) {
 	t.Parallel()
 	for _, closed := range []string{"n3", "n1"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulation(t, 1, 2)
-			defer b.stopAll()
-			c := b.client()
+			f := sim.New(t, 1, 2)
+			defer f.StopAll()
+			c := f.Client()
 			defer c.Close()
-			req := b.votersRequest(c, 3)
-			b.hosts[closed].Firewall(true)
+			req := f.PlanGrowth(c, 3)
+			f.Hosts[closed].Firewall(true)
 			began := time.Now()
-			_, err := b.change(c, req)
+			_, err := f.TryChangeQuorum(c, req)
 			testcheck.Error(t, err, fleet.Conflict, "cannot connect to "+closed)
 			if took := time.Since(began); took > 15*time.Second { // virtual time
 				t.Errorf("it failed after %s", took)
 			}
-			b.hosts[closed].Firewall(false)
-			b.mustChange(c, req)
+			f.Hosts[closed].Firewall(false)
+			f.ChangeQuorum(c, req)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"fmt"
@@ -17,8 +17,12 @@ import (
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 )
+
+// theHost is the non-voter whose clock the tests set.
+const theHost = "n4"
 
 // skews are the clock offsets to test, in both directions: normal drift, time zone mistakes, a
 // month (an agent certificate's lifetime) and a dead RTC battery.
@@ -40,17 +44,17 @@ func TestClocks(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("FLEET_SKEWS")); err == nil && n > 0 {
 		rounds = n
 	}
-	seed := seedOf(t)
+	seed := sim.Seed(t)
 	early, late, ran, refused, elections := 0, 0, 0, 0, 0
 	const batch = 24 // rounds per fleet
 	for done := 0; done < rounds && !t.Failed(); done += batch {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulation(t, 3, 2)
-			defer b.stopAll()
+			f := sim.New(t, 3, 2)
+			defer f.StopAll()
 			r := rand.New(rand.NewPCG(seed, uint64(done)))
 			for i := done; i < min(done+batch, rounds); i++ {
-				leader := b.awaitLeader("")
-				wrong := []string{theHost, "n1", leader, operators}[i%4]
+				leader := f.AwaitLeader()
+				wrong := []string{theHost, "n1", leader, sim.Operator}[i%4]
 				if wrong == "n1" && leader == "n1" {
 					wrong = "n2"
 				}
@@ -62,27 +66,27 @@ func TestClocks(t *testing.T) {
 				if wrong != theHost && how != "while it runs" {
 					how = "before"
 				}
-				b.setRunTime(time.Second)
+				f.SetRunTime(time.Second)
 				switch how {
 				case "before it starts":
-					b.crash(theHost)
-					b.skew(theHost, by)
-					b.start(theHost)
+					f.Crash(theHost)
+					f.SetSkew(theHost, by)
+					f.Start(theHost)
 				case "while it is away":
 					by = -by.Abs()
-					b.net.Isolate(b.hosts[theHost])
+					f.Net.Isolate(f.Hosts[theHost])
 				case "before":
-					b.skew(wrong, by)
+					f.SetSkew(wrong, by)
 				}
 				var id fleet.CommandID
-				c, err := client.Open(t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Now: b.clock(operators), Timeout: time.Minute})
+				c, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator), Timeout: time.Minute})
 				if err == nil {
-					id, err = b.send(c)
+					id, err = f.TrySend(c)
 					c.Close()
 				}
 				switch kind := fleet.KindOf(err); {
 				case err == nil:
-				case wrong == operators && (kind == fleet.Expired || kind == fleet.Unauthenticated || kind == fleet.Unavailable),
+				case wrong == sim.Operator && (kind == fleet.Expired || kind == fleet.Unauthenticated || kind == fleet.Unavailable),
 					wrong == leader && by.Abs() > time.Minute && kind != fleet.Other:
 					refused++
 				default:
@@ -91,21 +95,21 @@ func TestClocks(t *testing.T) {
 				time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 				switch how {
 				case "while it runs":
-					b.skew(wrong, by)
+					f.SetSkew(wrong, by)
 				case "while it is away":
 					time.Sleep(90 * time.Second) // past the 60-second start deadline
-					b.skew(wrong, by)
-					b.net.HealAll()
+					f.SetSkew(wrong, by)
+					f.Net.HealAll()
 				}
 				if id != "" {
 					time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
-					if now := b.leader(); wrong != leader && now != leader {
+					if now := f.Leader(); wrong != leader && now != leader {
 						elections++
 						t.Errorf("%s led before the clock of %s was off by %s, now it is %q", leader, wrong, by, now)
 					}
-					cmd, states := b.await(id)
+					cmd, states := f.AwaitCommand(id)
 					for name, s := range states {
-						at, n := b.ranAt(id, name)
+						at, n := f.LastRun(id, name)
 						ran += n
 						created, end := time.Unix(0, cmd.Created).Add(-dispatch.Skew), time.Unix(0, cmd.NotAfter).Add(dispatch.Skew)
 						if how == "while it is away" && name == theHost {
@@ -126,14 +130,14 @@ func TestClocks(t *testing.T) {
 						}
 					}
 				}
-				b.skew(wrong, 0)
+				f.SetSkew(wrong, 0)
 				time.Sleep(2 * time.Minute)
 			}
 			// Every host must work again once its clock is corrected.
-			c := b.client()
+			c := f.Client()
 			defer c.Close()
-			id := b.mustSend(c)
-			if counts := b.checkInvariants(id); counts[fleet.Success] != len(b.hosts) {
+			id := f.Send(c)
+			if counts := f.CheckInvariants(id); counts[fleet.Success] != len(f.Hosts) {
 				t.Errorf("when all clocks are right again: %v", counts)
 			}
 		})
@@ -151,23 +155,23 @@ func TestClocksThatWereAhead(t *testing.T) {
 	for _, voters := range []int{1, 3} {
 		t.Run(fmt.Sprint(voters), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulation(t, voters, 1)
-				defer b.stopAll()
+				f := sim.New(t, voters, 1)
+				defer f.StopAll()
 				everywhere := func(by time.Duration) {
-					for name := range b.hosts {
-						b.skew(name, by)
+					for name := range f.Hosts {
+						f.SetSkew(name, by)
 					}
-					b.skew(operators, by)
+					f.SetSkew(sim.Operator, by)
 				}
 				run := func(when string) {
 					t.Helper()
-					c := b.client()
+					c := f.Client()
 					defer c.Close()
-					id, err := b.send(c)
+					id, err := f.TrySend(c)
 					if err != nil {
 						t.Fatalf("%s: %v", when, err)
 					}
-					if counts := b.checkInvariants(id); counts[fleet.Success] != voters+1 {
+					if counts := f.CheckInvariants(id); counts[fleet.Success] != voters+1 {
 						t.Errorf("%s: it ended with %v, want %d successes", when, counts, voters+1)
 					}
 				}
@@ -178,23 +182,23 @@ func TestClocksThatWereAhead(t *testing.T) {
 				run("right again")
 				time.Sleep(10 * time.Minute)
 				run("ten minutes later")
-				for name := range b.hosts {
-					b.crash(name)
+				for name := range f.Hosts {
+					f.Crash(name)
 				}
-				for name := range b.hosts {
-					b.start(name)
+				for name := range f.Hosts {
+					f.Start(name)
 				}
 				run("after a restart")
 
-				c := b.client()
+				c := f.Client()
 				defer c.Close()
 				var s fleet.GetStatusResult
-				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &s)
+				f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 				i := slices.IndexFunc(s.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnTimeAhead })
 				if i < 0 || !regexp.MustCompile(`(1h0m|59m|58m)\d*s ahead of the clock of n`).MatchString(s.Warnings[i].Message) {
 					t.Errorf("the status warns of %+v, want that the fleet's time is an hour ahead", s.Warnings)
 				}
-				for name, n := range b.nodes {
+				for name, n := range f.Nodes {
 					for _, w := range n.LocalStatus().Warnings {
 						if w.Code == warning.ClockOff.Code || w.Code == "VoterClockOff" {
 							t.Errorf("%s, whose clock is right, warns: %+v", name, w)
@@ -216,31 +220,31 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
 		everywhere := func(by time.Duration) {
-			for name := range b.hosts {
-				b.crash(name)
-				b.skew(name, by)
+			for name := range f.Hosts {
+				f.Crash(name)
+				f.SetSkew(name, by)
 			}
-			b.skew(operators, by)
-			for name := range b.hosts {
-				b.start(name)
+			f.SetSkew(sim.Operator, by)
+			for name := range f.Hosts {
+				f.Start(name)
 			}
 		}
 		everywhere(28 * 24 * time.Hour)
 		time.Sleep(2 * time.Hour)
-		for name, n := range b.nodes {
-			if from := n.self.AgentCert().Leaf.NotBefore; !from.After(time.Now()) {
+		for name, n := range f.Nodes {
+			if from := n.Self.AgentCert().Leaf.NotBefore; !from.After(time.Now()) {
 				t.Fatalf("the certificate of %s was not renewed: it is valid from %s", name, from)
 			}
 		}
 		everywhere(0)
 		time.Sleep(5 * time.Minute)
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 2 {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}
 	})
@@ -252,29 +256,29 @@ func TestFoundedYearsAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
 		const ahead = 2 * 365 * 24 * time.Hour
-		b.advanceClocks(-ahead)
-		_, err := client.Open(t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Now: b.clock(operators)})
+		f.AdvanceClocks(-ahead)
+		_, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)})
 		if message := fmt.Sprint(err) + fleet.HintOf(err); !strings.Contains(message, "fleet quorum renew --here --root-key FILE") {
 			t.Errorf("before: %s", message)
 		}
-		for name := range b.hosts {
-			b.crash(name)
+		for name := range f.Hosts {
+			f.Crash(name)
 		}
-		file, root := b.rootKey()
-		if _, err := enrollment.RenewHere(b.data("n1"), root, file, b.clock("n1")()); err != nil {
+		file, root := f.RootKey()
+		if _, err := enrollment.RenewHere(f.DataDir("n1"), root, file, f.Clock("n1")()); err != nil {
 			t.Fatal(err)
 		}
-		for name := range b.hosts {
-			b.start(name)
+		for name := range f.Hosts {
+			f.Start(name)
 		}
 		time.Sleep(10 * time.Minute)
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 2 {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 2 {
 			t.Errorf("the command ended with %v, want 2 successes", counts)
 		}
 	})
@@ -286,25 +290,25 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		time.Sleep(time.Minute)
 		follower := "n1"
-		if b.awaitLeader("") == follower {
+		if f.AwaitLeader() == follower {
 			follower = "n2"
 		}
-		b.nodes[follower].raftMember().Clock.Advance(time.Now().Add(5 * time.Minute))
+		f.Nodes[follower].RaftMember().Clock.Advance(time.Now().Add(5 * time.Minute))
 
-		host := b.nodes["n4"]
-		if _, err := host.Heartbeat(t.Context(), b.id(follower)); err != nil {
+		host := f.Nodes["n4"]
+		if _, err := host.Heartbeat(t.Context(), f.ID(follower)); err != nil {
 			t.Fatal(err)
 		}
-		if slices.Contains(host.heartbeats.WarningCodes(), warning.ClockOff.Code) {
-			t.Errorf("a host whose clock is right warns: %+v", host.statusReport.HostWarnings())
+		if slices.Contains(host.Heartbeats.WarningCodes(), warning.ClockOff.Code) {
+			t.Errorf("a host whose clock is right warns: %+v", host.StatusReport.HostWarnings())
 		}
-		b.skew("n4", -time.Hour)
+		f.SetSkew("n4", -time.Hour)
 		time.Sleep(2 * time.Minute)
-		if !slices.Contains(host.heartbeats.WarningCodes(), warning.ClockOff.Code) {
+		if !slices.Contains(host.Heartbeats.WarningCodes(), warning.ClockOff.Code) {
 			t.Error("a host whose clock is an hour behind does not warn")
 		}
 	})
@@ -316,34 +320,68 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 	t.Parallel()
 	for _, leader := range []string{"n1", "n2", "n3"} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulation(t, 3, 0)
-			defer b.stopAll()
-			if now := b.awaitLeader(""); now != leader {
-				testcheck.NoError(t, b.nodes[now].raftMember().Raft.TransferTo(t.Context(), b.nodes[leader].ID()))
-				b.awaitLeader(now)
+			f := sim.New(t, 3, 0)
+			defer f.StopAll()
+			if now := f.AwaitLeader(); now != leader {
+				testcheck.NoError(t, f.Nodes[now].RaftMember().Raft.TransferTo(t.Context(), f.Nodes[leader].ID()))
+				f.AwaitLeaderOtherThan(now)
 			}
-			b.skew("n2", 10*time.Minute)
-			b.skew("n3", -10*time.Minute)
+			f.SetSkew("n2", 10*time.Minute)
+			f.SetSkew("n3", -10*time.Minute)
 			for range 400 {
-				if time.Sleep(100 * time.Millisecond); b.leader() != leader {
+				if time.Sleep(100 * time.Millisecond); f.Leader() != leader {
 					t.Fatalf("%s lost the leadership", leader)
 				}
 			}
-			c := b.client()
+			c := f.Client()
 			defer c.Close()
-			_, err := b.send(c)
+			_, err := f.TrySend(c)
 			testcheck.Error(t, err, fleet.NoQuorum, "the voters' clocks disagree")
-			if h := b.nodes["n1"].Health(t.Context()); h.Status != fleet.HealthCritical || !strings.Contains(h.Message, "n2 is 10m0s ahead of n1") {
+			if h := f.Nodes["n1"].Health(t.Context()); h.Status != fleet.HealthCritical || !strings.Contains(h.Message, "n2 is 10m0s ahead of n1") {
 				t.Errorf("health: %+v", h)
 			}
-			b.mustChange(c, b.removeVoters(c, "n2", "n3"))
+			f.ChangeQuorum(c, f.PlanRemoval(c, "n2", "n3"))
 			time.Sleep(30 * time.Second)
-			if counts := b.checkInvariants(b.mustSend(c)); counts[fleet.Success] != 3 {
+			if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 3 {
 				t.Errorf("after the repair under %s: %v", leader, counts)
 			}
-			if ahead := b.nodes["n1"].voter.Load().Ahead(); ahead > time.Minute {
+			if ahead := f.Nodes["n1"].Voter().Ahead(); ahead > time.Minute {
 				t.Errorf("the repair under %s moved fleet time by %s", leader, ahead)
 			}
 		})
 	}
+}
+
+// TestLeaderWithAWrongClockCommitsNothing sets the leader's clock days ahead during a command.
+// Log timestamps never decrease, so a single commit would make all signed requests appear
+// expired for days.
+func TestLeaderWithAWrongClockCommitsNothing(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		c := f.Client()
+		defer c.Close()
+		id := f.Send(c)
+		wrong := f.AwaitLeader()
+		f.SetSkew(wrong, 5*24*time.Hour)
+		time.Sleep(2 * time.Minute)
+		now := f.Leader()
+		if now == wrong || now == "" {
+			t.Errorf("the leader is %q; %s has the wrong clock", now, wrong)
+		}
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
+			t.Errorf("the command ended with %v, want 4 successes", counts)
+		}
+		f.SetSkew(wrong, 0)
+		id, err := f.TrySend(c)
+		if err != nil {
+			t.Fatalf("a command after the clock was set right: %v", err)
+		}
+		f.CheckInvariants(id)
+		if stamp := f.Nodes[f.AwaitLeader()].Voter().Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
+			t.Errorf("the last stamp is %s, in the future", time.Unix(0, stamp))
+		}
+	})
 }

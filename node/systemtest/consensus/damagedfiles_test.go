@@ -1,14 +1,9 @@
-package node
+package consensus
 
 // These tests damage each file of a data directory, and then do only what the hints say.
 
 import (
-	"context"
 	"errors"
-	"io/fs"
-	"os"
-	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,114 +14,17 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
-	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
-	"fleet/node/ssm"
+	"fleet/node/sim"
 )
 
-var kindsOfDamage = []string{"empty", "half", "zeros", "missing"}
-
-// damageFile applies one of kindsOfDamage, and reports whether the file existed.
-func (b *simulation) damageFile(host, name, how string) bool {
-	file := filepath.Join(b.data(host), name)
-	content, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	testcheck.NoError(b.t, err)
-
-	switch how {
-	case "empty":
-		err = os.Truncate(file, 0)
-	case "half":
-		err = os.Truncate(file, int64(len(content)/2))
-	case "zeros":
-		err = os.WriteFile(file, make([]byte, len(content)), 0o600)
-	case "missing":
-		err = os.Remove(file)
-	}
-	testcheck.NoError(b.t, err)
-	return true
-}
-
-func spareOf(name string) string { return "keys/spare/" + path.Base(name) }
-
-// filesOf lists a host's files, and fails the test for one without a rule.
-func (b *simulation) filesOf(host string) (names []string) {
-	_, others, err := enrollment.Contents(b.data(host))
-	testcheck.NoError(b.t, err)
-	if len(others) > 0 {
-		b.t.Errorf("%s has files without a rule in node/cluster/enrollment/filerules.go: %v", host, others)
-	}
-
-	err = fs.WalkDir(os.DirFS(b.data(host)), ".", func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.Type().IsRegular() {
-			names = append(names, name)
-		}
-		return err
-	})
-	testcheck.NoError(b.t, err)
-	return names
-}
-
-// problemsOf returns the files that "fleet doctor" reports as problems.
-func (b *simulation) problemsOf(host string) []enrollment.Damage {
-	found := enrollment.Examine(b.t.Context(), b.data(host))
-	return slices.DeleteFunc(found, func(d enrollment.Damage) bool { return d.Stops == enrollment.StopsNothing })
-}
-
-// votingHint returns what "fleet status" advises on a voter that does not vote, or "".
-func (b *simulation) votingHint(host string) string {
-	for _, w := range b.nodes[host].LocalStatus().Warnings {
-		if w.Code == fleet.WarnQuorumStore {
-			return w.Remedy
-		}
-	}
-	return ""
-}
-
-// joinWithNewToken does what "fleet activation create" and "fleet join" do.
-func (b *simulation) joinWithNewToken(ctx context.Context, c *client.Client, host, replaces string) error {
-	leader := b.awaitLeader("")
-	trust := b.nodes[leader].Trust()
-	code := identity.NewCodeWithFloor(trust.Floor())
-	key := code.Key().Public()
-	var created ssm.CreateActivationResult
-	request := ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:], Replaces: replaces}
-	if err := c.Call(ctx, "CreateActivation", request, &created); err != nil {
-		return err
-	}
-	token := identity.JoinToken{
-		Root:       fleet.Sum(b.nodes[leader].self.Info().RootKey),
-		RootPin:    trust.Succession.Pin(),
-		Activation: fleet.ActivationID(created.ActivationId),
-		Code:       code,
-		Addresses:  []string{b.addr(leader)},
-	}
-
-	o := enrollment.RepairOptions{DataDir: b.data(host), Now: b.clock(host), Dial: b.hosts[host].DialContext}
-	if damage := enrollment.FirstWithImpact(enrollment.StopsAgent, enrollment.Repair(ctx, o)); damage != nil && damage.NeedsToken() {
-		if err := enrollment.RepairWithToken(ctx, o, token); err != nil {
-			return err
-		}
-	}
-	if enrolled, err := enrollment.ReadEnrolledFleet(o.DataDir); err != nil || enrolled != nil {
-		return err
-	}
-	_, err := enrollment.Join(ctx, enrollment.JoinOptions{
-		DataDir: o.DataDir, Token: token, NodeName: host, Advertise: b.addr(host), Now: o.Now, Dial: o.Dial,
-	})
-	return err
-}
-
 var (
-	replaceVoterHint = regexp.MustCompile(`fleet quorum replace (\S+) OTHER --root-key FILE`)
-	replacesHint     = regexp.MustCompile(`fleet activation create --replaces (mi-\w+)`)
+	replacesHint = regexp.MustCompile(`fleet activation create --replaces (mi-\w+)`)
 )
 
 // A damageFixture is a fleet with a host whose files are damaged again and again.
 type damageFixture struct {
-	*simulation
+	*sim.Fleet
 	victim   string
 	isVoter  bool
 	commands []fleet.CommandID
@@ -136,11 +34,11 @@ type damageFixture struct {
 const standIn = "n4"
 
 func newDamageFixture(t *testing.T, voters int, victim string) *damageFixture {
-	f := &damageFixture{simulation: newSimulation(t, voters, 1), victim: victim}
-	f.isVoter = f.nodes[victim].voter.Load() != nil
+	f := &damageFixture{Fleet: sim.New(t, voters, 1), victim: victim}
+	f.isVoter = f.Nodes[victim].Voter() != nil
 	f.runEverywhere()
 	time.Sleep(time.Minute) // until the hosts have saved their peers and reported their inventory
-	if found := enrollment.Examine(t.Context(), f.data(victim)); len(found) > 0 {
+	if found := enrollment.Examine(t.Context(), f.DataDir(victim)); len(found) > 0 {
 		t.Errorf("a healthy host has damage: %+v", found)
 	}
 	return f
@@ -148,77 +46,77 @@ func newDamageFixture(t *testing.T, voters int, victim string) *damageFixture {
 
 // runEverywhere checks that all hosts run a new command, and that the victim has repeated none.
 func (f *damageFixture) runEverywhere() {
-	c := f.client()
+	c := f.Client()
 	defer c.Close()
-	id := f.mustSend(c)
-	if states := f.checkInvariants(id); states[fleet.Success] != len(f.hosts) {
-		f.t.Fatalf("a command ended with %v", states)
+	id := f.Send(c)
+	if states := f.CheckInvariants(id); states[fleet.Success] != len(f.Hosts) {
+		f.T.Fatalf("a command ended with %v", states)
 	}
 
 	f.commands = append(f.commands, id)
 	for _, id := range f.commands {
-		if runs := f.ran(id, f.victim); runs != 1 {
-			f.t.Fatalf("%s ran %d times", id, runs)
+		if runs := f.TimesRun(id, f.victim); runs != 1 {
+			f.T.Fatalf("%s ran %d times", id, runs)
 		}
 	}
 }
 
 // survive damages files of the victim, and checks that it recovers. It returns the hint that it had to follow.
 func (f *damageFixture) survive(how string, names ...string) (hint string) {
-	f.t.Log(how, names)
-	trustBefore := f.nodes[f.victim].Trust()
-	f.crash(f.victim)
+	f.T.Log(how, names)
+	trustBefore := f.Nodes[f.victim].Trust()
+	f.Crash(f.victim)
 	for _, name := range names {
-		f.damageFile(f.victim, name, how)
+		f.DamageFile(f.victim, name, how)
 	}
-	problems := f.problemsOf(f.victim)
+	problems := f.DamagedFiles(f.victim)
 
-	err := f.tryStart(f.victim)
+	err := f.TryStart(f.victim)
 	if err != nil {
 		hint = fleet.HintOf(err)
 	} else {
-		hint = f.votingHint(f.victim)
+		hint = f.VotingHint(f.victim)
 	}
 	if err != nil || hint != "" {
 		if len(problems) == 0 && !errors.Is(err, enrollment.ErrNotEnrolled) {
-			f.t.Errorf("doctor finds nothing, but the agent reports: %v; %s", err, hint)
+			f.T.Errorf("doctor finds nothing, but the agent reports: %v; %s", err, hint)
 		}
 		f.follow(hint)
 	}
 
-	f.ready(f.victim)
+	f.AwaitReady(f.victim)
 	time.Sleep(10 * time.Second) // a new journal needs the voters' time
 	if f.isVoter {
 		f.restoreVote()
 	}
 	f.runEverywhere()
 
-	if trustBefore.Replaces(f.nodes[f.victim].Trust()) {
-		f.t.Fatal("the host went back to an older trust.json")
+	if trustBefore.Replaces(f.Nodes[f.victim].Trust()) {
+		f.T.Fatal("the host went back to an older trust.json")
 	}
-	if left := f.problemsOf(f.victim); len(left) > 0 {
-		f.t.Fatalf("doctor still reports %+v", left)
+	if left := f.DamagedFiles(f.victim); len(left) > 0 {
+		f.T.Fatalf("doctor still reports %+v", left)
 	}
 	return hint
 }
 
 // follow runs the commands in a hint, and starts the agent.
 func (f *damageFixture) follow(hint string) {
-	f.t.Log("  following:", hint)
+	f.T.Log("  following:", hint)
 	if strings.Contains(hint, "stop the agent, and run here: fleet quorum recover --root-key FILE --force") {
 		const force = true
 		time.Sleep(time.Minute) // the log must outlast the time in which the agent runs without voting
-		f.crash(f.victim)
-		_, err := f.recover(f.victim, force)
-		testcheck.NoError(f.t, err)
-		f.start(f.victim)
+		f.Crash(f.victim)
+		_, err := f.TryRecover(f.victim, force)
+		testcheck.NoError(f.T, err)
+		f.Start(f.victim)
 		return
 	}
 
-	f.awaitLeader(f.victim)
-	c := f.client()
+	f.AwaitLeaderOtherThan(f.victim)
+	c := f.Client()
 	defer c.Close()
-	if match := replaceVoterHint.FindStringSubmatch(hint); match != nil {
+	if match := sim.ReplaceVoterHint.FindStringSubmatch(hint); match != nil {
 		f.swapVoter(c, match[1], standIn)
 	}
 	if strings.Contains(hint, "fleet join") {
@@ -226,32 +124,32 @@ func (f *damageFixture) follow(hint string) {
 		if match := replacesHint.FindStringSubmatch(hint); match != nil {
 			replaces = match[1]
 		}
-		testcheck.NoError(f.t, f.joinWithNewToken(f.t.Context(), c, f.victim, replaces))
+		testcheck.NoError(f.T, f.TryJoinWithNewToken(f.T.Context(), c, f.victim, replaces))
 	}
-	if f.nodes[f.victim] == nil {
-		f.start(f.victim)
+	if f.Nodes[f.victim] == nil {
+		f.Start(f.victim)
 	}
 }
 
 func (f *damageFixture) swapVoter(c *client.Client, old, by string) {
 	const compromised = false
-	f.mustChange(c, f.replaceVoter(c, old, by, compromised))
-	f.wait(time.Minute, old+" has left the quorum", func() bool {
-		return f.nodes[old] == nil || f.nodes[old].quorumRole.Retired.Load() != nil
+	f.ChangeQuorum(c, f.PlanReplacement(c, old, by, compromised))
+	f.Await(time.Minute, old+" has left the quorum", func() bool {
+		return f.Nodes[old] == nil || f.Nodes[old].QuorumRole.Retired.Load() != nil
 	})
 }
 
 // restoreVote makes the victim a voter again if it was replaced, and checks that it has every command.
 func (f *damageFixture) restoreVote() {
-	n := f.nodes[f.victim]
+	n := f.Nodes[f.victim]
 	if !n.Trust().HasVoter(n.ID()) {
-		c := f.client()
+		c := f.Client()
 		defer c.Close()
 		f.swapVoter(c, standIn, f.victim)
 	}
 	for _, id := range f.commands {
-		f.wait(time.Minute, "the voter has command "+string(id), func() bool {
-			v := n.voter.Load()
+		f.Await(time.Minute, "the voter has command "+string(id), func() bool {
+			v := n.Voter()
 			return v != nil && v.Store().Command(id) != nil
 		})
 	}
@@ -261,8 +159,8 @@ func TestDamagedFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDamageFixture(t, 1, "n2")
-		defer f.stopAll()
-		f.filesOf("n1")
+		defer f.StopAll()
+		f.Files("n1")
 
 		for _, tc := range []struct {
 			how   string
@@ -271,10 +169,10 @@ func TestDamagedFiles(t *testing.T) {
 		}{
 			{"half", []string{"journal"}, "^$"},
 			{"zeros", []string{"FORMAT", "fleet.json", "trust.json", "peers.json", "keys/agent.key", "keys/agent.crt"}, "^$"},
-			{"empty", []string{"peers.json", spareOf("peers.json")}, "^$"},
-			{"half", []string{"keys/agent.crt", spareOf("agent.crt")}, "^$"},
-			{"missing", []string{"trust.json", spareOf("trust.json")}, "fleet join"},
-			{"empty", []string{"keys/agent.key", spareOf("agent.key")}, "--replaces"},
+			{"empty", []string{"peers.json", sim.SpareOf("peers.json")}, "^$"},
+			{"half", []string{"keys/agent.crt", sim.SpareOf("agent.crt")}, "^$"},
+			{"missing", []string{"trust.json", sim.SpareOf("trust.json")}, "fleet join"},
+			{"empty", []string{"keys/agent.key", sim.SpareOf("agent.key")}, "--replaces"},
 		} {
 			if hint := f.survive(tc.how, tc.names...); !regexp.MustCompile(tc.hint).MatchString(hint) {
 				t.Errorf("%v needed the hint %q, want %q", tc.names, hint, tc.hint)
@@ -286,7 +184,7 @@ func TestDamagedFiles(t *testing.T) {
 func TestEveryFileDamaged(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	for _, how := range kindsOfDamage {
+	for _, how := range sim.KindsOfDamage {
 		t.Run("host/"+how, func(t *testing.T) { damageEveryFile(t, 1, "n2", how) })
 		t.Run("voter/"+how, func(t *testing.T) { damageEveryFile(t, 3, "n2", how) })
 	}
@@ -296,9 +194,9 @@ func damageEveryFile(t *testing.T, voters int, victim, how string) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDamageFixture(t, voters, victim)
-		defer f.stopAll()
+		defer f.StopAll()
 
-		names := f.filesOf(victim)
+		names := f.Files(victim)
 		for _, name := range names {
 			hint := f.survive(how, name)
 			if hint != "" && !strings.HasPrefix(name, "quorum/") {
@@ -306,7 +204,7 @@ func damageEveryFile(t *testing.T, voters int, victim, how string) {
 			}
 		}
 		for _, name := range names {
-			if spare := spareOf(name); spare != name && slices.Contains(names, spare) {
+			if spare := sim.SpareOf(name); spare != name && slices.Contains(names, spare) {
 				f.survive(how, name, spare)
 			}
 		}
@@ -319,13 +217,13 @@ func TestOnlyVoterWithDamagedFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDamageFixture(t, 1, "n1")
-		defer f.stopAll()
+		defer f.StopAll()
 
 		f.survive("zeros", "trust.json", "keys/agent.key", "keys/quorum.key", "keys/issuer.key")
 		for _, name := range []string{
 			"fleet.json", "peers.json", "keys/agent.crt", "keys/quorum.crt", "keys/quorum.key", "keys/issuer.crt", "keys/issuer.key",
 		} {
-			f.survive("empty", name, spareOf(name))
+			f.survive("empty", name, sim.SpareOf(name))
 		}
 	})
 }

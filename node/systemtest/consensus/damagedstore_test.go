@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"bytes"
@@ -14,10 +14,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 	"fleet/node/transport"
 )
 
@@ -62,22 +64,22 @@ func TestVoterWithADamagedStore(t *testing.T) {
 	} {
 		t.Run(damage.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulation(t, 3, 1)
-				defer b.stopAll()
-				c := b.client()
+				f := sim.New(t, 3, 1)
+				defer f.StopAll()
+				c := f.Client()
 				defer c.Close()
-				first := b.mustSend(c)
-				b.checkInvariants(first)
+				first := f.Send(c)
+				f.CheckInvariants(first)
 				time.Sleep(time.Minute) // wait until every host knows the voters
 				victim := "n2"
-				if b.awaitLeader("") == victim {
+				if f.AwaitLeader() == victim {
 					victim = "n3"
 				}
-				b.crash(victim)
-				damage.do(t, filepath.Join(b.data(victim), "quorum"))
-				b.start(victim)
-				b.ready(victim)
-				status := b.nodes[victim].LocalStatus()
+				f.Crash(victim)
+				damage.do(t, filepath.Join(f.DataDir(victim), "quorum"))
+				f.Start(victim)
+				f.AwaitReady(victim)
+				status := f.Nodes[victim].LocalStatus()
 				i := slices.IndexFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnQuorumStore })
 				if i < 0 || !strings.Contains(status.Warnings[i].Message, damage.says) || status.Warnings[i].Remedy == "" {
 					t.Errorf("its own status warns of %+v, want %s with %q and a remedy", status.Warnings, fleet.WarnQuorumStore, damage.says)
@@ -85,16 +87,16 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				if status.Role != fleet.RoleNameAgent {
 					t.Errorf("its role is %s, want agent", status.Role)
 				}
-				id, err := b.send(c)
+				id, err := f.TrySend(c)
 				if err != nil {
 					t.Fatalf("a command with two of three voters: %v", err)
 				}
-				if got := b.checkInvariants(id)[fleet.Success]; got != len(b.hosts) {
-					t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
+				if got := f.CheckInvariants(id)[fleet.Success]; got != len(f.Hosts) {
+					t.Errorf("%d of %d hosts ran it", got, len(f.Hosts))
 				}
 				time.Sleep(time.Minute) // wait for its heartbeats to carry the warning
 				var got fleet.GetStatusResult
-				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &got)
+				f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &got)
 				if !slices.ContainsFunc(got.Warnings, func(w fleet.Warning) bool {
 					return w.Code == fleet.WarnQuorumStore && strings.HasPrefix(w.Message, victim+" does not vote")
 				}) {
@@ -114,16 +116,16 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 	for _, spare := range []bool{true, false} {
 		t.Run(fmt.Sprintf("another host %v", spare), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulation(t, 3, 1)
-				defer b.stopAll()
-				b.crash("n2")
-				if err := os.Truncate(filepath.Join(b.data("n2"), "quorum", "raft.db"), 0); err != nil {
+				f := sim.New(t, 3, 1)
+				defer f.StopAll()
+				f.Crash("n2")
+				if err := os.Truncate(filepath.Join(f.DataDir("n2"), "quorum", "raft.db"), 0); err != nil {
 					t.Fatal(err)
 				}
-				b.start("n2")
-				b.ready("n2")
+				f.Start("n2")
+				f.AwaitReady("n2")
 				warned := func() string {
-					for _, w := range b.nodes["n2"].LocalStatus().Warnings {
+					for _, w := range f.Nodes["n2"].LocalStatus().Warnings {
 						if w.Code == fleet.WarnQuorumStore {
 							return w.Remedy
 						}
@@ -133,24 +135,24 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 				if !strings.Contains(warned(), "fleet quorum replace n2 OTHER --root-key FILE") {
 					t.Errorf("n2 suggests the remedy %q", warned())
 				}
-				c := b.client()
+				c := f.Client()
 				defer c.Close()
 				if spare {
-					b.mustChange(c, b.replaceVoter(c, "n2", "n4", false))
+					f.ChangeQuorum(c, f.PlanReplacement(c, "n2", "n4", false))
 				} else {
-					b.mustChange(c, b.removeVoters(c, "n2", "n3"))
+					f.ChangeQuorum(c, f.PlanRemoval(c, "n2", "n3"))
 				}
-				b.wait(time.Minute, "n2 is an ordinary host without a store", func() bool {
-					_, err := os.Stat(filepath.Join(b.data("n2"), "quorum"))
+				f.Await(time.Minute, "n2 is an ordinary host without a store", func() bool {
+					_, err := os.Stat(filepath.Join(f.DataDir("n2"), "quorum"))
 					return warned() == "" && errors.Is(err, fs.ErrNotExist)
 				})
 				if spare {
-					b.mustChange(c, b.replaceVoter(c, "n4", "n2", false))
+					f.ChangeQuorum(c, f.PlanReplacement(c, "n4", "n2", false))
 				} else {
-					b.wait(time.Minute, "n3 is an ordinary host", func() bool { return b.nodes["n3"].voter.Load() == nil })
-					b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, "n2", false), b.candidate(c, "n3", false)}, b.keyOf)))
+					f.Await(time.Minute, "n3 is an ordinary host", func() bool { return f.Nodes["n3"].Voter() == nil })
+					f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, "n2", false), f.Candidate(c, "n3", false)}, f.AgentKey)))
 				}
-				b.wait(time.Minute, "n2 votes again", b.votes("n1", "n2", "n3"))
+				f.Await(time.Minute, "n2 votes again", f.VotersAre("n1", "n2", "n3"))
 			})
 		})
 	}
@@ -161,18 +163,18 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
-		m := b.nodes[b.awaitLeader("")].voter.Load()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		m := f.Nodes[f.AwaitLeader()].Voter()
 		trust := m.Trust()
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
 		ask := func() error { return m.Member.AdmitAgent(transport.Reverse, stranger, trust, time.Now()) }
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {
 			t.Errorf("the leader returned %v, want a not-enrolled error", err)
 		}
-		for name := range b.nodes {
-			if b.nodes[name].ID() != m.ID() {
-				b.crash(name)
+		for name := range f.Nodes {
+			if f.Nodes[name].ID() != m.ID() {
+				f.Crash(name)
 			}
 		}
 		time.Sleep(10 * time.Second) // wait for it to step down
@@ -187,16 +189,16 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 func TestPartThatHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 0)
-		defer b.stopAll()
-		n := b.nodes["n1"]
+		f := sim.New(t, 1, 0)
+		defer f.StopAll()
+		n := f.Nodes["n1"]
 		hang := make(chan struct{})
-		n.life.Run("hung", func(context.Context) error { <-hang; return nil })
+		n.Lifecycle.Run("hung", func(context.Context) error { <-hang; return nil })
 		began := time.Now()
-		n.life.Fatal(errors.New("the disk has not answered"))
+		n.Lifecycle.Fatal(errors.New("the disk has not answered"))
 		<-n.Done()
-		if took := time.Since(began); took > endTimeout {
-			t.Errorf("the host ended after %s, want within %s", took, endTimeout)
+		if took := time.Since(began); took > node.EndTimeout {
+			t.Errorf("the host ended after %s, want within %s", took, node.EndTimeout)
 		}
 		if err := n.Err(); err == nil || !strings.Contains(err.Error(), "the disk has not answered") {
 			t.Errorf("it ended with %v", err)

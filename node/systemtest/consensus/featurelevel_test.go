@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"os"
@@ -12,6 +12,7 @@ import (
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 )
 
@@ -21,16 +22,16 @@ import (
 func TestFeatureLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulationWith(t, 3, 1, simulationOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
-		defer b.stopAll()
-		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: b.nodes["n1"].ID()}}}
-		propose := func() error { return b.nodes[b.awaitLeader("")].ProposeHere(t.Context(), marks) }
-		level := func() uint32 { return b.nodes[b.awaitLeader("")].voter.Load().Store().Features() }
+		f := sim.NewWith(t, 3, 1, sim.Options{Levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+		defer f.StopAll()
+		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: f.Nodes["n1"].ID()}}}
+		propose := func() error { return f.Nodes[f.AwaitLeader()].TryPropose(t.Context(), marks) }
+		level := func() uint32 { return f.Nodes[f.AwaitLeader()].Voter().Store().Features() }
 		update := func(name string) {
-			delete(b.levels, name)
-			b.crash(name)
-			b.start(name)
-			b.ready(name)
+			delete(f.Levels, name)
+			f.Crash(name)
+			f.Start(name)
+			f.AwaitReady(name)
 		}
 		time.Sleep(time.Minute)
 		if err := propose(); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "this host supports level 1") && !strings.Contains(err.Error(), "not supported by the release") {
@@ -39,11 +40,11 @@ func TestFeatureLevel(t *testing.T) {
 		update("n1")
 		update("n3")
 		time.Sleep(time.Minute)
-		if b.awaitLeader("") == "n2" {
-			b.crash("n2")
-			b.awaitLeader("n2")
-			b.start("n2")
-			b.ready("n2")
+		if f.AwaitLeader() == "n2" {
+			f.Crash("n2")
+			f.AwaitLeaderOtherThan("n2")
+			f.Start("n2")
+			f.AwaitReady("n2")
 		}
 		err := propose()
 		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "not supported by the release on voter n2") || fleet.HintOf(err) == "" {
@@ -52,9 +53,9 @@ func TestFeatureLevel(t *testing.T) {
 		if got := level(); got != 1 {
 			t.Errorf("feature level %d while n2 knows only the first", got)
 		}
-		c := b.client()
+		c := f.Client()
 		var status fleet.GetStatusResult
-		b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
+		f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 		if status.FeatureLevel != 1 || !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
 			return w.Code == "QuorumHostBehind" && strings.HasPrefix(w.Message, "quorum member n2 ")
 		}) {
@@ -71,13 +72,13 @@ func TestFeatureLevel(t *testing.T) {
 		}
 
 		// Downgrading a voter does not lower the level, and a candidate with an older release is rejected.
-		b.levels["n4"] = 1
-		b.crash("n4")
-		b.start("n4")
-		b.ready("n4")
-		c = b.client()
+		f.Levels["n4"] = 1
+		f.Crash("n4")
+		f.Start("n4")
+		f.AwaitReady("n4")
+		c = f.Client()
 		defer c.Close()
-		err = c.Call(t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: b.nodes["n4"].ID()}, nil)
+		err = c.Call(t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: f.Nodes["n4"].ID()}, nil)
 		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "n4") {
 			t.Errorf("a candidate of an older release: %v, want a conflict that names it", err)
 		}
@@ -91,45 +92,45 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 	t.Parallel()
 	for _, all := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulation(t, 3, 1)
-			defer b.stopAll()
-			c := b.client()
+			f := sim.New(t, 3, 1)
+			defer f.StopAll()
+			c := f.Client()
 			defer func() { c.Close() }()
 			victim := "n2"
-			if b.awaitLeader("") == victim {
+			if f.AwaitLeader() == victim {
 				victim = "n3"
 			}
-			b.crash(victim)
+			f.Crash(victim)
 			old := filepath.Join(t.TempDir(), "old")
-			if err := os.CopyFS(old, os.DirFS(filepath.Join(b.data(victim), "quorum"))); err != nil {
+			if err := os.CopyFS(old, os.DirFS(filepath.Join(f.DataDir(victim), "quorum"))); err != nil {
 				t.Fatal(err)
 			}
-			b.start(victim)
-			b.ready(victim)
+			f.Start(victim)
+			f.AwaitReady(victim)
 			for range 3 {
-				id := b.mustSend(c)
-				b.checkInvariants(id)
+				id := f.Send(c)
+				f.CheckInvariants(id)
 			}
 			time.Sleep(2 * crosscheck.MarkEvery) // wait until the voters' progress is recorded in the log
-			b.crash(victim)
+			f.Crash(victim)
 			if all { // after a full restart, only the marks in the log can reveal the rollback
-				for name := range b.nodes {
-					b.crash(name)
+				for name := range f.Nodes {
+					f.Crash(name)
 				}
 			}
-			store := filepath.Join(b.data(victim), "quorum")
+			store := filepath.Join(f.DataDir(victim), "quorum")
 			if err := os.RemoveAll(store); err != nil {
 				t.Fatal(err)
 			}
 			if err := os.CopyFS(store, os.DirFS(old)); err != nil {
 				t.Fatal(err)
 			}
-			for name := range b.hosts {
-				if b.nodes[name] == nil {
-					b.start(name)
+			for name := range f.Hosts {
+				if f.Nodes[name] == nil {
+					f.Start(name)
 				}
 			}
-			n := b.nodes[victim]
+			n := f.Nodes[victim]
 			select {
 			case <-n.Done():
 			case <-time.After(time.Minute):
@@ -138,19 +139,19 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			if err := n.Err(); fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), "older copy") {
 				t.Errorf("it ended with %v", err)
 			}
-			b.hosts[victim].Kill()
-			b.start(victim) // as the service manager would
-			b.ready(victim)
-			if ws := b.nodes[victim].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
+			f.Hosts[victim].Kill()
+			f.Start(victim) // as the service manager would
+			f.AwaitReady(victim)
+			if ws := f.Nodes[victim].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
 				return w.Code == fleet.WarnQuorumStore && strings.Contains(w.Message, "older copy")
 			}) {
 				t.Errorf("its status warns of %+v, want that its store is an older copy", ws)
 			}
 			c.Close()
-			c = b.client()
-			id := b.mustSend(c)
-			if got := b.checkInvariants(id)[fleet.Success]; got != len(b.hosts) {
-				t.Errorf("%d of %d hosts ran it", got, len(b.hosts))
+			c = f.Client()
+			id := f.Send(c)
+			if got := f.CheckInvariants(id)[fleet.Success]; got != len(f.Hosts) {
+				t.Errorf("%d of %d hosts ran it", got, len(f.Hosts))
 			}
 		})
 	}

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"os"
@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // TestVoterWithAFullDisk checks that a voter that cannot write its log stops, that commands
@@ -26,60 +27,60 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		time.Sleep(time.Minute) // wait until every host knows the voters
 		full := "n2"
-		if b.awaitLeader("") == full {
+		if f.AwaitLeader() == full {
 			full = "n3"
 		}
-		b.crash(full)
-		data, aside := b.data(full), filepath.Join(t.TempDir(), "aside")
+		f.Crash(full)
+		data, aside := f.DataDir(full), filepath.Join(t.TempDir(), "aside")
 		shell(t, "cp -a "+data+" "+aside)
 		if err := syscall.Mount("fleet-test", data, "tmpfs", 0, "size=32m,mode=700"); err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = syscall.Unmount(data, syscall.MNT_DETACH) }()
 		shell(t, "cp -a "+aside+"/. "+data)
-		b.start(full)
-		b.ready(full)
+		f.Start(full)
+		f.AwaitReady(full)
 		filler := filepath.Join(data, "filler")
 		_ = os.WriteFile(filler, make([]byte, 64<<20), 0o600) // fills the disk; the write is expected to fail
 
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
 		stopped := false
 		for range 50 { // the first commands still fit into free pages of the voter's Raft store
-			if _, err := b.send(c); err != nil {
+			if _, err := f.TrySend(c); err != nil {
 				t.Fatalf("a command with two of three voters: %v", err)
 			}
 			select {
-			case <-b.nodes[full].Done():
+			case <-f.Nodes[full].Done():
 				stopped = true
 			case <-time.After(10 * time.Second):
 				continue
 			}
 			break
 		}
-		if !stopped || b.nodes[full].Err() == nil {
-			t.Fatalf("stopped %v: %v", stopped, b.nodes[full].Err())
+		if !stopped || f.Nodes[full].Err() == nil {
+			t.Fatalf("stopped %v: %v", stopped, f.Nodes[full].Err())
 		}
-		t.Logf("stopped: %v", b.nodes[full].Err())
-		delete(b.nodes, full)
-		b.hosts[full].Kill()
-		id := b.mustSend(c)
+		t.Logf("stopped: %v", f.Nodes[full].Err())
+		delete(f.Nodes, full)
+		f.Hosts[full].Kill()
+		id := f.Send(c)
 		time.Sleep(5 * time.Second)
-		for name := range b.nodes {
-			if s := b.row(id, name).State; s != fleet.Success {
+		for name := range f.Nodes {
+			if s := f.Invocation(id, name).State; s != fleet.Success {
 				t.Errorf("%s is %s after five seconds", name, s)
 			}
 		}
 		if err := os.Remove(filler); err != nil {
 			t.Fatal(err)
 		}
-		b.start(full) // as the service manager would
+		f.Start(full) // as the service manager would
 		began := time.Now()
-		_, states := b.await(id)
+		_, states := f.AwaitCommand(id)
 		if took := time.Since(began); states[full] != fleet.Success || took > 30*time.Second {
 			t.Errorf("%s is %s, %s after it has room again", full, states[full], took)
 		}

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/scripts/history"
 )
 
@@ -27,68 +28,68 @@ type fault struct {
 
 var faults = []fault{
 	{"the leader is killed", func(h *faultInjector) func() {
-		leader := h.awaitLeader("")
+		leader := h.AwaitLeader()
 		h.kill(leader)
-		return func() { h.start(leader) }
+		return func() { h.Start(leader) }
 	}},
 	{"the leader is isolated", func(h *faultInjector) func() {
-		h.net.Isolate(h.hosts[h.awaitLeader("")])
-		return h.net.HealAll
+		h.Net.Isolate(h.Hosts[h.AwaitLeader()])
+		return h.Net.HealAll
 	}},
 	{"the leader is cut off from the voters, and not from the clients", func(h *faultInjector) func() {
-		leader := h.awaitLeader("")
-		h.net.Partition(h.named([]string{leader}), h.named(h.others(leader)))
-		return h.net.HealAll
+		leader := h.AwaitLeader()
+		h.Net.Partition(h.named([]string{leader}), h.named(h.others(leader)))
+		return h.Net.HealAll
 	}},
 	{"the leader is not heard", func(h *faultInjector) func() {
-		leader := h.awaitLeader("")
-		for name := range h.hosts {
+		leader := h.AwaitLeader()
+		for name := range h.Hosts {
 			if name != leader {
-				h.net.CutOneWay(h.hosts[leader], h.hosts[name])
+				h.Net.CutOneWay(h.Hosts[leader], h.Hosts[name])
 			}
 		}
-		return h.net.HealAll
+		return h.Net.HealAll
 	}},
 	{"the leader hears nobody", func(h *faultInjector) func() {
-		leader := h.awaitLeader("")
-		for name := range h.hosts {
+		leader := h.AwaitLeader()
+		for name := range h.Hosts {
 			if name != leader {
-				h.net.CutOneWay(h.hosts[name], h.hosts[leader])
+				h.Net.CutOneWay(h.Hosts[name], h.Hosts[leader])
 			}
 		}
-		return h.net.HealAll
+		return h.Net.HealAll
 	}},
 	{"the leader is with a minority, and with the clients", func(h *faultInjector) func() {
-		leader := h.awaitLeader("")
+		leader := h.AwaitLeader()
 		names := h.others(leader)
-		few, many := append([]string{leader}, names[:len(h.hosts)/2-1]...), names[len(h.hosts)/2-1:]
-		h.net.Partition(append(h.named(few), h.host), h.named(many))
-		return h.net.HealAll
+		few, many := append([]string{leader}, names[:len(h.Hosts)/2-1]...), names[len(h.Hosts)/2-1:]
+		h.Net.Partition(append(h.named(few), h.OperatorHost), h.named(many))
+		return h.Net.HealAll
 	}},
 	{"two sides meet in one voter", func(h *faultInjector) func() {
 		names := h.others("")
 		half := len(names) / 2
-		h.net.Partition(h.named(names[:half]), h.named(names[half+1:])) // names[half] reaches both
-		return h.net.HealAll
+		h.Net.Partition(h.named(names[:half]), h.named(names[half+1:])) // names[half] reaches both
+		return h.Net.HealAll
 	}},
 	{"cables flap", func(h *faultInjector) func() {
 		for range 10 {
 			names := h.others("")
-			h.net.Isolate(h.hosts[names[0]])
+			h.Net.Isolate(h.Hosts[names[0]])
 			time.Sleep(300 * time.Millisecond)
-			h.net.HealAll()
+			h.Net.HealAll()
 			time.Sleep(100 * time.Millisecond)
 		}
 		return func() {}
 	}},
 	{"a minority is killed", func(h *faultInjector) func() {
-		dead := h.others("")[:(len(h.hosts)-1)/2]
+		dead := h.others("")[:(len(h.Hosts)-1)/2]
 		for _, name := range dead {
 			h.kill(name)
 		}
 		return func() {
 			for _, name := range dead {
-				h.start(name)
+				h.Start(name)
 			}
 		}
 	}},
@@ -100,31 +101,31 @@ var faults = []fault{
 		return func() {
 			h.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 			for _, name := range names {
-				h.start(name)
+				h.Start(name)
 				time.Sleep(time.Duration(h.rand.IntN(500)) * time.Millisecond)
 			}
 		}
 	}},
 	{"packets are lost", func(h *faultInjector) func() {
-		h.net.SetLoss(0.3)
-		h.net.SetLatency(time.Duration(h.rand.IntN(100)) * time.Millisecond)
+		h.Net.SetLoss(0.3)
+		h.Net.SetLatency(time.Duration(h.rand.IntN(100)) * time.Millisecond)
 		return func() {
-			h.net.SetLoss(0)
-			h.net.SetLatency(time.Millisecond)
+			h.Net.SetLoss(0)
+			h.Net.SetLatency(time.Millisecond)
 		}
 	}},
 }
 
 // faultInjector disrupts the quorum of a simulation.
 type faultInjector struct {
-	*simulation
+	*sim.Fleet
 	rand *rand.Rand
 }
 
 // others are all voters but one, in any order.
 func (h *faultInjector) others(but string) []string {
 	var names []string
-	for name := range h.hosts {
+	for name := range h.Hosts {
 		if name != but {
 			names = append(names, name)
 		}
@@ -137,16 +138,16 @@ func (h *faultInjector) others(but string) []string {
 func (h *faultInjector) named(names []string) []*memnet.Host {
 	hosts := make([]*memnet.Host, len(names))
 	for i, name := range names {
-		hosts[i] = h.hosts[name]
+		hosts[i] = h.Hosts[name]
 	}
 	return hosts
 }
 
 func (h *faultInjector) kill(name string) {
-	if err := h.killNow(h.nodes[name], name, true); err != nil {
-		h.t.Fatal(err)
+	if err := h.TryKill(h.Nodes[name], name, true); err != nil {
+		h.T.Fatal(err)
 	}
-	h.reap(name)
+	h.Reap(name)
 }
 
 // TestHistories injects faults while ten clients read and write. It checks that the history is
@@ -164,15 +165,15 @@ func TestHistories(t *testing.T) {
 		return v
 	}
 	const clients, batch = 10, 20 // a fleet for each batch of faults
-	total, voters, seed := number("FLEET_FAULTS", len(faults)), number("FLEET_VOTERS", 3), seedOf(t)
+	total, voters, seed := number("FLEET_FAULTS", len(faults)), number("FLEET_VOTERS", 3), sim.Seed(t)
 	began, slowest := time.Now(), time.Duration(0)
 	var sum history.Verdict
 	for done := 0; done < total; done += batch {
 		var rec history.Recorder
 		var virtual time.Duration
 		synctest.Test(t, func(t *testing.T) {
-			h := &faultInjector{simulation: newSimulation(t, voters, 0), rand: rand.New(rand.NewPCG(seed, uint64(done)))}
-			defer h.stopAll()
+			h := &faultInjector{Fleet: sim.New(t, voters, 0), rand: rand.New(rand.NewPCG(seed, uint64(done)))}
+			defer h.StopAll()
 			start := time.Now()
 			slowest = max(slowest, h.injectFaults(&rec, clients, done, min(batch, total-done)))
 			virtual = time.Since(start)
@@ -198,21 +199,21 @@ func TestHistories(t *testing.T) {
 // injectFaults runs a number of faults, and returns the longest time from healing a fault to
 // the next commit.
 func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, number int) (slowest time.Duration) {
-	t := h.t
+	t := h.T
 	var voters []string
 	for _, name := range h.others("") {
-		voters = append(voters, h.addr(name))
+		voters = append(voters, h.Address(name))
 	}
 	open := func(addrs ...string) *client.Client {
 		for {
-			c, err := client.Open(t.Context(), h.cred, client.Options{Dial: h.host.DialContext, Addresses: addrs, Timeout: 5 * time.Second})
+			c, err := client.Open(t.Context(), h.Credential, client.Options{Dial: h.OperatorHost.DialContext, Addresses: addrs, Timeout: 5 * time.Second})
 			if err == nil {
 				return c
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
-	keys := history.Keys{Node: h.nodes["n1"].ID(), Labels: 16, Targets: 8}
+	keys := history.Keys{Node: h.Nodes["n1"].ID(), Labels: 16, Targets: 8}
 	probe := open(voters...)
 	defer probe.Close()
 	first := rec.Process()
@@ -234,8 +235,8 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 	leaders := map[uint64]string{} // by term
 	work.Go(func() {
 		for ctx.Err() == nil {
-			for name, n := range h.running() {
-				if m := n.voter.Load(); m != nil {
+			for name, n := range h.Running() {
+				if m := n.Voter(); m != nil {
 					if s := m.Member.Raft.Stats(); s.State == "Leader" {
 						if other := leaders[s.Term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, s.Term)
@@ -274,11 +275,11 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 	rec.Settle(t.Context(), probe, keys)
 
 	hashes := map[string]string{}
-	for name, n := range h.nodes {
-		if _, err := n.voter.Load().Control.Read(t.Context(), false); err != nil {
+	for name, n := range h.Nodes {
+		if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
 			t.Errorf("final read on %s: %v", name, err)
 		}
-		hashes[n.raftMember().FSM.Hash().String()] = name
+		hashes[n.RaftMember().FSM.Hash().String()] = name
 	}
 	if len(hashes) != 1 {
 		t.Errorf("the voters' final states differ: %v", hashes)

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"context"
@@ -26,147 +26,14 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 )
 
-// rootKey opens the root-key file.
-func (b *simulation) rootKey() (*identity.RootKeyFile, identity.PrivateKey) {
-	b.t.Helper()
-	file, root, err := identity.OpenRootKeyFile(filepath.Join(b.dir, "root.key"), nil)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return file, root
-}
-
-// trust fetches the fleet's current trust.json.
-func (b *simulation) trust(c *client.Client) *identity.Trust {
-	b.t.Helper()
-	_, root := b.rootKey()
-	var got fleet.GetTrustResult
-	b.mustCall(c, "GetTrust", fleet.GetTrustRequest{}, &got)
-	trust, err := identity.ParseTrust(got.Trust, root.Public())
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return trust
-}
-
-func (b *simulation) candidate(c *client.Client, name string, newIssuer bool) []byte {
-	b.t.Helper()
-	var got fleet.GetCandidateResult
-	if err := c.Call(b.t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: b.id(name), NewIssuer: newIssuer}, &got); err != nil {
-		b.t.Fatalf("candidate %s: %v", name, err)
-	}
-	return got.Candidate
-}
-
-// id returns a host's ID, even if the host is not running.
-func (b *simulation) id(name string) fleet.NodeID {
-	b.t.Helper()
-	_, info, err := enrollment.OpenDir(b.data(name))
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return info.Node
-}
-
-func (b *simulation) keyOf(id fleet.NodeID) (fleet.PublicKey, error) {
-	for name := range b.hosts {
-		dir, info, err := enrollment.OpenDir(b.data(name))
-		if err == nil && info.Node == id {
-			agent, err := dir.LoadIdentity(enrollment.Agent)
-			return agent.Key.Public(), err
-		}
-	}
-	return fleet.PublicKey{}, fmt.Errorf("no host %s", id)
-}
-
-// sign signs a quorum change plan with the root key.
-func (b *simulation) sign(plan *voterplan.Plan, err error) *fleet.ChangeQuorumRequest {
-	b.t.Helper()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	file, root := b.rootKey()
-	req, err := plan.Sign(root, file, time.Now())
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	return req
-}
-
-func (b *simulation) change(c *client.Client, req *fleet.ChangeQuorumRequest) (*fleet.ChangeQuorumResult, error) {
-	var done fleet.ChangeQuorumResult
-	return &done, c.Call(b.t.Context(), "ChangeQuorum", req, &done)
-}
-
-func (b *simulation) mustChange(c *client.Client, req *fleet.ChangeQuorumRequest) {
-	b.t.Helper()
-	if _, err := b.change(c, req); err != nil {
-		b.t.Fatalf("change of the quorum: %v", err)
-	}
-}
-
-func (b *simulation) removeVoters(c *client.Client, names ...string) *fleet.ChangeQuorumRequest {
-	b.t.Helper()
-	var ids []fleet.NodeID
-	for _, name := range names {
-		ids = append(ids, b.id(name))
-	}
-	return b.sign(voterplan.PlanRemoval(b.trust(c), ids, false, time.Now()))
-}
-
-func (b *simulation) replaceVoter(c *client.Client, old, by string, compromised bool) *fleet.ChangeQuorumRequest {
-	b.t.Helper()
-	return b.sign(voterplan.PlanReplacement(b.trust(c), b.id(old), b.candidate(c, by, false), b.keyOf, compromised, time.Now()))
-}
-
-// wait waits for a condition in virtual time.
-func (b *simulation) wait(limit time.Duration, what string, cond func() bool) {
-	b.t.Helper()
-	for deadline := time.Now().Add(limit); !cond(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.t.Fatalf("not within %s: %s", limit, what)
-		}
-	}
-}
-
-// voting returns the names of the voters in a host's Raft configuration.
-func (b *simulation) voting(name string) []string {
-	m := b.nodes[name].voter.Load()
-	if m == nil {
-		return nil
-	}
-	servers, err := m.Member.Raft.Servers()
-	if err != nil {
-		return nil
-	}
-	var names []string
-	for _, s := range servers {
-		if s.Voter {
-			for other := range b.hosts {
-				if b.id(other) == s.ID {
-					names = append(names, other)
-				}
-			}
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-func (b *simulation) votes(want ...string) func() bool {
-	return func() bool {
-		l := b.leader()
-		return l != "" && slices.Equal(b.voting(l), want)
-	}
-}
-
 // connectedTo reports whether a host has a connection to a peer with the given role.
-func (b *simulation) connectedTo(name string, peer fleet.NodeID, role fleet.Role) bool {
-	for _, c := range b.nodes[name].transport.Open() {
+func connectedTo(f *sim.Fleet, name string, peer fleet.NodeID, role fleet.Role) bool {
+	for _, c := range f.Nodes[name].Transport.Open() {
 		if c.Peer.Node == peer && c.Peer.Role == role {
 			return true
 		}
@@ -180,50 +47,50 @@ func TestQuorumRemove(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 5, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 5, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		leader := b.awaitLeader("")
+		leader := f.AwaitLeader()
 		other := "n1"
 		if leader == other {
 			other = "n2"
 		}
-		req := b.removeVoters(c, leader, other)
+		req := f.PlanRemoval(c, leader, other)
 		began := time.Now()
-		b.mustChange(c, req)
+		f.ChangeQuorum(c, req)
 		stay := []string{}
 		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
 			if name != leader && name != other {
 				stay = append(stay, name)
 			}
 		}
-		if !b.votes(stay...)() {
-			t.Errorf("%v vote, want %v", b.voting(b.leader()), stay)
+		if !f.VotersAre(stay...)() {
+			t.Errorf("%v vote, want %v", f.RaftVoters(f.Leader()), stay)
 		}
-		b.mustChange(c, req) // the request is idempotent
+		f.ChangeQuorum(c, req) // the request is idempotent
 		for _, gone := range []string{leader, other} {
-			b.wait(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
-				if b.nodes[gone].voter.Load() != nil || b.nodes[gone].fleetView.Role() != fleet.RoleNameAgent {
+			f.Await(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
+				if f.Nodes[gone].Voter() != nil || f.Nodes[gone].FleetView.Role() != fleet.RoleNameAgent {
 					return false
 				}
-				for name := range b.hosts {
-					if b.connectedTo(name, b.id(gone), fleet.RoleQuorum) {
+				for name := range f.Hosts {
+					if connectedTo(f, name, f.ID(gone), fleet.RoleQuorum) {
 						return false
 					}
 				}
 				return true
 			})
-			if ws := b.nodes[gone].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
+			if ws := f.Nodes[gone].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
 				t.Errorf("%s warns as if the fleet had been recovered: %+v", gone, ws)
 			}
 		}
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 6 {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 6 {
 			t.Errorf("after 5 became 3: %v", counts)
 		}
 		// Certificates issued by a removed voter stay valid for a week.
-		trust := b.trust(c)
+		trust := f.Trust(c)
 		for _, i := range trust.Issuers {
 			wantUntil := !slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == i.Node })
 			if (i.Until != 0) != wantUntil || wantUntil && time.Until(time.Unix(0, i.Until)) > voterplan.IssuerOverlap {
@@ -231,19 +98,19 @@ func TestQuorumRemove(t *testing.T) {
 			}
 		}
 		// Removed voters can be added again, with new keys and a new log.
-		b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, leader, false), b.candidate(c, other, false)}, b.keyOf)))
-		if len(b.voting(b.leader())) != 5 {
-			t.Errorf("%v vote after the two came back", b.voting(b.leader()))
+		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, leader, false), f.Candidate(c, other, false)}, f.AgentKey)))
+		if len(f.RaftVoters(f.Leader())) != 5 {
+			t.Errorf("%v vote after the two came back", f.RaftVoters(f.Leader()))
 		}
-		b.mustChange(c, b.removeVoters(c, leader, other))
-		b.wait(30*time.Second, "they are ordinary hosts again", func() bool {
-			return b.nodes[leader].voter.Load() == nil && b.nodes[other].voter.Load() == nil
+		f.ChangeQuorum(c, f.PlanRemoval(c, leader, other))
+		f.Await(30*time.Second, "they are ordinary hosts again", func() bool {
+			return f.Nodes[leader].Voter() == nil && f.Nodes[other].Voter() == nil
 		})
 		last := stay[0]
-		b.mustChange(c, b.removeVoters(c, stay[1], stay[2]))
-		b.wait(30*time.Second, "one voter is left", b.votes(last))
-		id = b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 6 {
+		f.ChangeQuorum(c, f.PlanRemoval(c, stay[1], stay[2]))
+		f.Await(30*time.Second, "one voter is left", f.VotersAre(last))
+		id = f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 6 {
 			t.Errorf("after 3 became 1: %v", counts)
 		}
 	})
@@ -256,34 +123,34 @@ func TestQuorumReplace(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		voters int
-		old    func(b *simulation) string
+		old    func(f *sim.Fleet) string
 	}{
-		{"a follower", 3, func(b *simulation) string {
-			if b.awaitLeader("") == "n2" {
+		{"a follower", 3, func(f *sim.Fleet) string {
+			if f.AwaitLeader() == "n2" {
 				return "n3"
 			}
 			return "n2"
 		}},
-		{"the leader", 3, func(b *simulation) string { return b.awaitLeader("") }},
-		{"a dead one", 3, func(b *simulation) string {
-			b.crash("n3")
-			b.awaitLeader("")
+		{"the leader", 3, func(f *sim.Fleet) string { return f.AwaitLeader() }},
+		{"a dead one", 3, func(f *sim.Fleet) string {
+			f.Crash("n3")
+			f.AwaitLeader()
 			return "n3"
 		}},
-		{"the only one", 1, func(*simulation) string { return "n1" }},
+		{"the only one", 1, func(*sim.Fleet) string { return "n1" }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulation(t, tc.voters, 2)
-				defer b.stopAll()
+				f := sim.New(t, tc.voters, 2)
+				defer f.StopAll()
 				by := fmt.Sprintf("n%d", tc.voters+1)
-				b.cred.Addresses = append(b.cred.Addresses, b.addr(by))
-				c := b.client()
+				f.Credential.Addresses = append(f.Credential.Addresses, f.Address(by))
+				c := f.Client()
 				defer c.Close()
-				old := tc.old(b)
-				id := b.mustSend(c)
-				before := b.trust(c).Version
-				b.mustChange(c, b.replaceVoter(c, old, by, false))
+				old := tc.old(f)
+				id := f.Send(c)
+				before := f.Trust(c).Version
+				f.ChangeQuorum(c, f.PlanReplacement(c, old, by, false))
 				want := []string{by}
 				for i := range tc.voters {
 					if name := fmt.Sprintf("n%d", i+1); name != old {
@@ -291,17 +158,17 @@ func TestQuorumReplace(t *testing.T) {
 					}
 				}
 				slices.Sort(want)
-				b.wait(30*time.Second, strings.Join(want, ", ")+" vote", b.votes(want...))
-				if v := b.trust(c).Version; v != before+1 {
+				f.Await(30*time.Second, strings.Join(want, ", ")+" vote", f.VotersAre(want...))
+				if v := f.Trust(c).Version; v != before+1 {
 					t.Errorf("trust.json went from version %d to %d", before, v)
 				}
-				if b.nodes[old] == nil {
-					b.start(old) // the old voter must discover that it was replaced
+				if f.Nodes[old] == nil {
+					f.Start(old) // the old voter must discover that it was replaced
 				}
-				b.wait(time.Minute, old+" is an ordinary host", func() bool { return b.nodes[old].voter.Load() == nil })
-				b.checkInvariants(id)
-				id = b.mustSend(c)
-				if counts := b.checkInvariants(id); counts[fleet.Success] != tc.voters+2 {
+				f.Await(time.Minute, old+" is an ordinary host", func() bool { return f.Nodes[old].Voter() == nil })
+				f.CheckInvariants(id)
+				id = f.Send(c)
+				if counts := f.CheckInvariants(id); counts[fleet.Success] != tc.voters+2 {
 					t.Errorf("after the replacement: %v", counts)
 				}
 			})
@@ -313,30 +180,30 @@ func TestQuorumReplace(t *testing.T) {
 func TestQuorumChangeIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 5, 0)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 5, 0)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		leader := b.awaitLeader("")
+		leader := f.AwaitLeader()
 		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
-		b.crash(others[0])
-		b.crash(others[1])
-		req := b.removeVoters(c, others[2], others[3])
-		before := b.trust(c).Version
-		_, err := b.change(c, req)
+		f.Crash(others[0])
+		f.Crash(others[1])
+		req := f.PlanRemoval(c, others[2], others[3])
+		before := f.Trust(c).Version
+		_, err := f.TryChangeQuorum(c, req)
 		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "voters would be reachable") || !strings.Contains(fleet.HintOf(err), "--force") {
 			t.Errorf("removing two of the three reachable voters: %v", err)
 		}
-		if v := b.trust(c).Version; v != before {
+		if v := f.Trust(c).Version; v != before {
 			t.Errorf("trust.json version %d was committed despite the error", v)
 		}
 		// The two offline voters can be removed.
-		b.mustChange(c, b.removeVoters(c, others[0], others[1]))
-		if len(b.voting(b.leader())) != 3 {
-			t.Errorf("voters = %v, want 3", b.voting(b.leader()))
+		f.ChangeQuorum(c, f.PlanRemoval(c, others[0], others[1]))
+		if len(f.RaftVoters(f.Leader())) != 3 {
+			t.Errorf("voters = %v, want 3", f.RaftVoters(f.Leader()))
 		}
-		b.start(others[0])
-		b.start(others[1])
+		f.Start(others[0])
+		f.Start(others[1])
 	})
 }
 
@@ -346,18 +213,18 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 5, 0)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 5, 0)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		leader := b.awaitLeader("")
+		leader := f.AwaitLeader()
 		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
-		req := b.removeVoters(c, others[0], others[1])
+		req := f.PlanRemoval(c, others[0], others[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(ctx, "ChangeQuorum", req, nil) }()
-		m := b.nodes[leader].voter.Load()
+		m := f.Nodes[leader].Voter()
 		for version := m.Store().Trust().Version; m.Store().Trust().Version == version; {
 			select {
 			case <-m.Store().WatchTrust():
@@ -365,14 +232,14 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 				t.Fatal("the new trust.json was not committed")
 			}
 		}
-		b.crash(leader)
+		f.Crash(leader)
 		<-answered // the result does not matter
 		want := append([]string{leader}, others[2:]...)
 		slices.Sort(want)
-		b.wait(time.Minute, "those of trust.json vote", b.votes(want...))
-		b.start(leader)
-		b.wait(time.Minute, "they are ordinary hosts", func() bool {
-			return b.nodes[others[0]].voter.Load() == nil && b.nodes[others[1]].voter.Load() == nil
+		f.Await(time.Minute, "those of trust.json vote", f.VotersAre(want...))
+		f.Start(leader)
+		f.Await(time.Minute, "they are ordinary hosts", func() bool {
+			return f.Nodes[others[0]].Voter() == nil && f.Nodes[others[1]].Voter() == nil
 		})
 	})
 }
@@ -382,41 +249,29 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 func TestTwoChangesAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		first, second := b.replaceVoter(c, "n2", "n4", false), b.replaceVoter(c, "n3", "n5", false)
-		b.mustChange(c, first)
-		if _, err := b.change(c, second); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(fleet.HintOf(err), "run the command again") {
+		first, second := f.PlanReplacement(c, "n2", "n4", false), f.PlanReplacement(c, "n3", "n5", false)
+		f.ChangeQuorum(c, first)
+		if _, err := f.TryChangeQuorum(c, second); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(fleet.HintOf(err), "run the command again") {
 			t.Errorf("the second change: %v", err)
 		}
-		b.wait(time.Minute, "what the first decided stands", b.votes("n1", "n3", "n4"))
-		b.mustChange(c, first) // a retry does not count as a second change
-		b.mustChange(c, b.replaceVoter(c, "n3", "n5", false))
-		b.wait(time.Minute, "both are decided", b.votes("n1", "n4", "n5"))
+		f.Await(time.Minute, "what the first decided stands", f.VotersAre("n1", "n3", "n4"))
+		f.ChangeQuorum(c, first) // a retry does not count as a second change
+		f.ChangeQuorum(c, f.PlanReplacement(c, "n3", "n5", false))
+		f.Await(time.Minute, "both are decided", f.VotersAre("n1", "n4", "n5"))
 	})
 }
 
-// recover recovers the fleet from a stopped host.
-func (b *simulation) recover(name string, force bool) (*enrollment.Recovered, error) {
-	b.t.Helper()
-	file, root := b.rootKey()
-	r, err := enrollment.RecoverFleet(b.t.Context(), enrollment.RecoverOptions{
-		DataDir: b.data(name), Root: root, File: file, Force: force, Now: b.clock(name), Dial: b.hosts[name].DialContext,
-		Confirm: func(*enrollment.Recoverable) error { return nil },
-	})
-	if err != nil {
-		return nil, err
-	}
-	return r, file.NoteTrust(r.TrustVersion)
+// createActivationVia sends a CreateActivation request through one quorum member, and returns the activation's ID.
+func createActivationVia(f *sim.Fleet, name string) (fleet.ActivationID, error) {
+	return createActivationViaNode(f, f.Nodes[name])
 }
 
-// ask sends a CreateActivation request through one quorum member, and returns the activation's ID.
-func (b *simulation) ask(name string) (fleet.ActivationID, error) { return b.askNode(b.nodes[name]) }
-
-func (b *simulation) askNode(n *Node) (fleet.ActivationID, error) {
-	m := n.voter.Load()
+func createActivationViaNode(f *sim.Fleet, n *sim.Node) (fleet.ActivationID, error) {
+	m := n.Voter()
 	if m == nil {
 		return "", fmt.Errorf("%s is not a quorum member", n.Name())
 	}
@@ -429,11 +284,11 @@ func (b *simulation) askNode(n *Node) (fleet.ActivationID, error) {
 	if err != nil {
 		return "", err
 	}
-	proof := identity.SignProof(b.cred.Key, identity.Proof{
-		Fleet: b.cred.Fleet, Operator: b.cred.Operator, Key: b.cred.Key.Public().ID(), Operation: "CreateActivation",
-		Body: fleet.Sum(body), Nonce: [16]byte(key[:16]), NotAfter: b.clock(operators)().Add(5 * time.Minute).UnixNano(),
+	proof := identity.SignProof(f.Credential.Key, identity.Proof{
+		Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Key: f.Credential.Key.Public().ID(), Operation: "CreateActivation",
+		Body: fleet.Sum(body), Nonce: [16]byte(key[:16]), NotAfter: f.Clock(sim.Operator)().Add(5 * time.Minute).UnixNano(),
 	})
-	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(f.T.Context(), 5*time.Second)
 	defer cancel()
 	answer, err := m.Control.Mutate(ctx, "CreateActivation", body, proof)
 	if err != nil {
@@ -456,8 +311,8 @@ func TestQuorumRecover(t *testing.T) {
 		rounds = n
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		all := []string{"n1", "n2", "n3"}
 		fenced, splits := 0, 0
 		for round := range rounds {
@@ -470,56 +325,56 @@ func TestQuorumRecover(t *testing.T) {
 			}
 			// Crash one voter early, so that the voters' logs differ.
 			if round%2 == 0 {
-				b.crash(lost[0])
-				b.awaitLeader("")
-				if _, err := b.ask(survivor); err != nil {
+				f.Crash(lost[0])
+				f.AwaitLeader()
+				if _, err := createActivationVia(f, survivor); err != nil {
 					t.Fatal(err)
 				}
 			} else {
-				b.net.Isolate(b.hosts[survivor])
-				b.wait(time.Minute, "the others decide without the survivor", func() bool {
-					_, err := b.ask(lost[1])
+				f.Net.Isolate(f.Hosts[survivor])
+				f.Await(time.Minute, "the others decide without the survivor", func() bool {
+					_, err := createActivationVia(f, lost[1])
 					return err == nil
 				})
-				b.crash(lost[0])
+				f.Crash(lost[0])
 			}
-			b.crash(lost[1])
-			b.net.HealAll()
-			b.wait(time.Minute, "the survivor leads no more", func() bool { return !b.nodes[survivor].Leads() })
-			if _, err := b.recover(survivor, false); fleet.KindOf(err) != fleet.Conflict {
+			f.Crash(lost[1])
+			f.Net.HealAll()
+			f.Await(time.Minute, "the survivor leads no more", func() bool { return !f.Nodes[survivor].Leads() })
+			if _, err := f.TryRecover(survivor, false); fleet.KindOf(err) != fleet.Conflict {
 				t.Fatalf("recovery of a host that runs: %v", err)
 			}
-			previous := b.nodes[survivor].Trust().Epoch
-			b.crash(survivor)
-			r, err := b.recover(survivor, false)
+			previous := f.Nodes[survivor].Trust().Epoch
+			f.Crash(survivor)
+			r, err := f.TryRecover(survivor, false)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if r.Epoch <= previous || len(r.Voters) != 2 {
 				t.Errorf("round %d: %+v", round, r)
 			}
-			b.start(survivor)
-			b.wait(time.Minute, "the survivor decides alone", b.votes(survivor))
+			f.Start(survivor)
+			f.Await(time.Minute, "the survivor decides alone", f.VotersAre(survivor))
 			acknowledged := []fleet.ActivationID{}
 			note := func(name string) {
-				if id, err := b.ask(name); err == nil {
+				if id, err := createActivationVia(f, name); err == nil {
 					acknowledged = append(acknowledged, id)
 				}
 			}
 			note(survivor)
-			if ws := b.nodes[survivor].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
+			if ws := f.Nodes[survivor].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
 				t.Errorf("the survivor does not warn: %+v", ws)
 			}
 			partitioned := round%3 == 2
 			if partitioned {
-				b.net.Isolate(b.hosts[survivor])
+				f.Net.Isolate(f.Hosts[survivor])
 			}
 			for _, name := range lost {
-				b.start(name)
+				f.Start(name)
 			}
 			if partitioned {
 				time.Sleep(30 * time.Second)
-				b.net.HealAll()
+				f.Net.HealAll()
 				time.Sleep(2 * votertrust.PushInterval)
 			}
 			for range 20 {
@@ -528,15 +383,15 @@ func TestQuorumRecover(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			b.wait(30*time.Second, "the lost ones are ordinary hosts", func() bool {
-				return b.nodes[lost[0]].voter.Load() == nil && b.nodes[lost[1]].voter.Load() == nil
+			f.Await(30*time.Second, "the lost ones are ordinary hosts", func() bool {
+				return f.Nodes[lost[0]].Voter() == nil && f.Nodes[lost[1]].Voter() == nil
 			})
 			for _, name := range lost {
-				if ws := b.nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
+				if ws := f.Nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
 					fenced++
 				}
 			}
-			store := b.nodes[survivor].voter.Load().Store()
+			store := f.Nodes[survivor].Voter().Store()
 			for _, id := range acknowledged {
 				if store.Activation(id) == nil {
 					splits++
@@ -546,14 +401,14 @@ func TestQuorumRecover(t *testing.T) {
 			if len(acknowledged) < 15 {
 				t.Errorf("round %d: %d requests were acknowledged", round, len(acknowledged))
 			}
-			c := b.client()
-			b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, lost[0], false), b.candidate(c, lost[1], false)}, b.keyOf)))
-			b.wait(time.Minute, "three vote again", b.votes(all...))
-			if ws := b.nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
+			c := f.Client()
+			f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, lost[0], false), f.Candidate(c, lost[1], false)}, f.AgentKey)))
+			f.Await(time.Minute, "three vote again", f.VotersAre(all...))
+			if ws := f.Nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
 				t.Errorf("the warning remains with three voters: %+v", ws)
 			}
-			id := b.mustSend(c)
-			if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
+			id := f.Send(c)
+			if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
 				t.Errorf("round %d: %v", round, counts)
 			}
 			t.Logf("round %d: %s recovered, %d requests acknowledged", round, survivor, len(acknowledged))
@@ -571,44 +426,44 @@ func TestQuorumRecover(t *testing.T) {
 func TestQuorumRecoverRefuses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		b.awaitLeader("")
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		f.AwaitLeader()
 		refused := func(name, want string) {
 			t.Helper()
-			if _, err := b.recover(name, false); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := f.TryRecover(name, false); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("recovery of %s: %v; want %q", name, err, want)
 			}
 		}
-		b.crash("n4")
+		f.Crash("n4")
 		refused("n4", "this host is not a voter")
-		b.crash("n3")
+		f.Crash("n3")
 		refused("n3", "still has a quorum: this host and n1, n2 form a majority of the 3 voters")
-		b.crash("n2")
+		f.Crash("n2")
 		refused("n2", "still has a quorum: this host and n1 form a majority of the 3 voters")
-		b.crash("n1")
-		b.skew("n1", -time.Hour)
+		f.Crash("n1")
+		f.SetSkew("n1", -time.Hour)
 		refused("n1", "this host's clock shows")
-		b.skew("n1", 0)
-		before, err := b.recover("n1", false)
+		f.SetSkew("n1", 0)
+		before, err := f.TryRecover("n1", false)
 		if err != nil {
 			t.Fatal(err)
 		}
 		// Try a second recovery from a voter that is unaware of the first.
 		refused("n2", "this host is out of date")
-		again, err := b.recover("n1", false) // a retry, as if the caller had been interrupted after the recovery finished
+		again, err := f.TryRecover("n1", false) // a retry, as if the caller had been interrupted after the recovery finished
 		if err != nil || again.Epoch <= before.Epoch {
 			t.Errorf("the same host again: %+v, %v", again, err)
 		}
-		b.start("n1")
-		b.wait(time.Minute, "n1 decides alone", b.votes("n1"))
+		f.Start("n1")
+		f.Await(time.Minute, "n1 decides alone", f.VotersAre("n1"))
 		for _, name := range []string{"n2", "n3", "n4"} {
-			b.start(name)
+			f.Start(name)
 		}
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("after the recovery: %v", counts)
 		}
 	})
@@ -625,19 +480,19 @@ func TestQuorumChanges(t *testing.T) {
 		rounds = n
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
 		all := []string{"n1", "n2", "n3", "n4", "n5"}
 		for _, name := range all {
-			if !slices.Contains(b.cred.Addresses, b.addr(name)) {
-				b.cred.Addresses = append(b.cred.Addresses, b.addr(name))
+			if !slices.Contains(f.Credential.Addresses, f.Address(name)) {
+				f.Credential.Addresses = append(f.Credential.Addresses, f.Address(name))
 			}
 		}
 		// The load generator uses a copy of the running hosts. Waiting under a lock that it needs
 		// would stop virtual time.
-		var running atomic.Pointer[map[string]*Node]
+		var running atomic.Pointer[map[string]*sim.Node]
 		publish := func(but string) {
-			nodes := maps.Clone(b.nodes)
+			nodes := maps.Clone(f.Nodes)
 			delete(nodes, but)
 			running.Store(&nodes)
 		}
@@ -651,8 +506,8 @@ func TestQuorumChanges(t *testing.T) {
 			load.Go(func() {
 				for tick := 0; ctx.Err() == nil; tick++ {
 					n := (*running.Load())[all[(i+tick)%len(all)]]
-					if n != nil && n.voter.Load() != nil {
-						if id, err := b.askNode(n); err == nil {
+					if n != nil && n.Voter() != nil {
+						if id, err := createActivationViaNode(f, n); err == nil {
 							mu.Lock()
 							acknowledged = append(acknowledged, id)
 							mu.Unlock()
@@ -665,7 +520,7 @@ func TestQuorumChanges(t *testing.T) {
 		load.Go(func() {
 			for ctx.Err() == nil {
 				for name, n := range *running.Load() {
-					if m := n.voter.Load(); m != nil && m.Member.Raft.IsLeader() {
+					if m := n.Voter(); m != nil && m.Member.Raft.IsLeader() {
 						term := m.Member.Raft.Stats().Term
 						if other := leaders[term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, term)
@@ -678,11 +533,11 @@ func TestQuorumChanges(t *testing.T) {
 		})
 		done := 0
 		for round := range rounds {
-			c := b.client()
+			c := f.Client()
 			var voting []string
-			for _, v := range b.trust(c).Voters {
+			for _, v := range f.Trust(c).Voters {
 				for _, name := range all {
-					if b.id(name) == v.Node {
+					if f.ID(name) == v.Node {
 						voting = append(voting, name)
 					}
 				}
@@ -699,36 +554,36 @@ func TestQuorumChanges(t *testing.T) {
 			switch sick := rand.N(3); {
 			case sick == 0: // the outgoing voter is dead
 				publish(voting[0])
-				b.crash(voting[0])
+				f.Crash(voting[0])
 				heal = func() {
-					b.start(voting[0])
+					f.Start(voting[0])
 					publish("")
 				}
-			case sick == 1 && b.leader() != voting[0]: // the outgoing voter is partitioned
+			case sick == 1 && f.Leader() != voting[0]: // the outgoing voter is partitioned
 				var rest []*memnet.Host
 				for _, name := range all {
 					if name != voting[0] {
-						rest = append(rest, b.hosts[name])
+						rest = append(rest, f.Hosts[name])
 					}
 				}
-				b.net.Partition([]*memnet.Host{b.hosts[voting[0]]}, rest)
-				heal = b.net.HealAll
+				f.Net.Partition([]*memnet.Host{f.Hosts[voting[0]]}, rest)
+				heal = f.Net.HealAll
 			}
-			b.awaitLeader("")
+			f.AwaitLeader()
 			var req *fleet.ChangeQuorumRequest
 			var what string
 			switch {
 			case len(voting) == 5:
 				what = "remove " + voting[0] + " " + voting[1]
-				req = b.removeVoters(c, voting[0], voting[1])
+				req = f.PlanRemoval(c, voting[0], voting[1])
 			case rand.N(3) == 0:
 				what = "add " + strings.Join(others, " ")
-				req = b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, others[0], false), b.candidate(c, others[1], false)}, b.keyOf))
+				req = f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, others[0], false), f.Candidate(c, others[1], false)}, f.AgentKey))
 			default:
 				what = "replace " + voting[0] + " by " + others[0]
-				req = b.replaceVoter(c, voting[0], others[0], false)
+				req = f.PlanReplacement(c, voting[0], others[0], false)
 			}
-			_, err := b.change(c, req)
+			_, err := f.TryChangeQuorum(c, req)
 			heal()
 			if err != nil {
 				t.Logf("round %d: %s: %v", round, what, err) // rejected, or the outcome is unknown
@@ -736,16 +591,16 @@ func TestQuorumChanges(t *testing.T) {
 				done++
 			}
 			c.Close()
-			b.wait(2*time.Minute, "trust.json and Raft agree: "+what, func() bool {
-				l := b.leader()
+			f.Await(2*time.Minute, "trust.json and Raft agree: "+what, func() bool {
+				l := f.Leader()
 				if l == "" {
 					return false
 				}
-				trust := b.nodes[l].voter.Load().Store().Trust()
+				trust := f.Nodes[l].Voter().Store().Trust()
 				for _, name := range all {
-					m := b.nodes[name].voter.Load()
-					votes := slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == b.nodes[name].ID() })
-					if votes != slices.Contains(b.voting(l), name) || votes != (m != nil) {
+					m := f.Nodes[name].Voter()
+					votes := slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == f.Nodes[name].ID() })
+					if votes != slices.Contains(f.RaftVoters(l), name) || votes != (m != nil) {
 						return false
 					}
 				}
@@ -754,7 +609,7 @@ func TestQuorumChanges(t *testing.T) {
 		}
 		end()
 		load.Wait()
-		last := b.nodes[b.awaitLeader("")].voter.Load()
+		last := f.Nodes[f.AwaitLeader()].Voter()
 		if _, err := last.Control.Read(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
@@ -781,71 +636,71 @@ func TestLostVotersReturnLate(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
 		off         time.Duration // how long the lost voters were offline
-		meanwhile   func(b *simulation, c *client.Client)
+		meanwhile   func(f *sim.Fleet, c *client.Client)
 		partitioned bool // the lost voters start partitioned from the others
 	}{
 		{name: "after a month", off: month},
 		{name: "after a month, apart", off: month, partitioned: true},
-		{name: "the survivor was replaced", meanwhile: func(b *simulation, c *client.Client) {
-			b.mustChange(c, b.replaceVoter(c, "n1", "n4", false))
+		{name: "the survivor was replaced", meanwhile: func(f *sim.Fleet, c *client.Client) {
+			f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n4", false))
 		}},
-		{name: "they were removed, after a month", off: month, meanwhile: func(b *simulation, c *client.Client) {
+		{name: "they were removed, after a month", off: month, meanwhile: func(f *sim.Fleet, c *client.Client) {
 			for _, name := range []string{"n2", "n3"} {
-				b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id(name))}, nil)
+				f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID(name))}, nil)
 			}
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulation(t, 3, 1)
-				defer b.stopAll()
+				f := sim.New(t, 3, 1)
+				defer f.StopAll()
 				for _, name := range []string{"n1", "n2", "n3"} {
-					b.crash(name)
+					f.Crash(name)
 				}
-				if _, err := b.recover("n1", false); err != nil {
+				if _, err := f.TryRecover("n1", false); err != nil {
 					t.Fatal(err)
 				}
-				b.start("n1")
-				b.wait(time.Minute, "the survivor decides alone", b.votes("n1"))
-				b.cred.Addresses = []string{b.addr("n1"), b.addr("n4")}
+				f.Start("n1")
+				f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n1"))
+				f.Credential.Addresses = []string{f.Address("n1"), f.Address("n4")}
 				if tc.meanwhile != nil {
-					c := b.client()
-					tc.meanwhile(b, c)
+					c := f.Client()
+					tc.meanwhile(f, c)
 					c.Close()
 				}
-				b.crash("n1")
-				b.crash("n4")
-				for _, name := range []string{"n1", "n2", "n3", "n4", operators} {
-					b.skew(name, tc.off)
+				f.Crash("n1")
+				f.Crash("n4")
+				for _, name := range []string{"n1", "n2", "n3", "n4", sim.Operator} {
+					f.SetSkew(name, tc.off)
 				}
-				b.start("n1")
-				b.start("n4")
-				b.wait(time.Minute, "the fleet decides", func() bool { return b.leader() != "" })
-				lost := []*memnet.Host{b.hosts["n2"], b.hosts["n3"]}
+				f.Start("n1")
+				f.Start("n4")
+				f.Await(time.Minute, "the fleet decides", func() bool { return f.Leader() != "" })
+				lost := []*memnet.Host{f.Hosts["n2"], f.Hosts["n3"]}
 				if tc.partitioned {
-					b.net.Partition(lost, []*memnet.Host{b.hosts["n1"], b.hosts["n4"]})
+					f.Net.Partition(lost, []*memnet.Host{f.Hosts["n1"], f.Hosts["n4"]})
 				}
-				b.start("n2")
-				b.start("n3")
+				f.Start("n2")
+				f.Start("n3")
 				if tc.partitioned {
-					b.wait(time.Minute, "the lost ones find together", func() bool {
-						_, err := b.ask("n2")
+					f.Await(time.Minute, "the lost ones find together", func() bool {
+						_, err := createActivationVia(f, "n2")
 						return err == nil
 					})
-					b.net.HealAll()
+					f.Net.HealAll()
 					time.Sleep(30 * time.Second)
 				}
 				for range 30 {
 					for _, name := range []string{"n2", "n3"} {
-						if id, err := b.ask(name); err == nil {
+						if id, err := createActivationVia(f, name); err == nil {
 							t.Fatalf("%s acknowledged %s, which is not in the fleet", name, id)
 						}
 					}
 					time.Sleep(time.Second)
 				}
 				for _, name := range []string{"n2", "n3"} {
-					if n := b.nodes[name]; n.voter.Load() != nil || n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
-						t.Errorf("%s is %s, and does not say that it is fenced", name, n.fleetView.Role())
+					if n := f.Nodes[name]; n.Voter() != nil || n.QuorumRole.Retired.Load() == nil || !n.QuorumRole.Retired.Load().Fenced {
+						t.Errorf("%s is %s, and does not say that it is fenced", name, n.FleetView.Role())
 					}
 				}
 			})
@@ -858,41 +713,41 @@ func TestLostVotersReturnLate(t *testing.T) {
 func TestRecoveredTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.crash(name)
+			f.Crash(name)
 		}
-		first, err := b.recover("n1", false)
+		first, err := f.TryRecover("n1", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := b.recover("n2", true)
+		second, err := f.TryRecover("n2", true)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if second.Epoch <= first.Epoch {
 			t.Errorf("epoch %d and then %d: neither fences the other", first.Epoch, second.Epoch)
 		}
-		b.start("n2")
-		b.wait(time.Minute, "n2 decides alone", b.votes("n2"))
-		b.start("n1")
+		f.Start("n2")
+		f.Await(time.Minute, "n2 decides alone", f.VotersAre("n2"))
+		f.Start("n1")
 		for range 30 {
-			if id, err := b.ask("n1"); err == nil {
+			if id, err := createActivationVia(f, "n1"); err == nil {
 				t.Fatalf("n1 acknowledged %s, which is not in the fleet", id)
 			}
 			time.Sleep(time.Second)
 		}
-		if n := b.nodes["n1"]; n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
-			t.Errorf("n1 is %s, and does not say that it is fenced", n.fleetView.Role())
+		if n := f.Nodes["n1"]; n.QuorumRole.Retired.Load() == nil || !n.QuorumRole.Retired.Load().Fenced {
+			t.Errorf("n1 is %s, and does not say that it is fenced", n.FleetView.Role())
 		}
 		warned := func() bool {
-			return slices.ContainsFunc(b.nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code })
+			return slices.ContainsFunc(f.Nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code })
 		}
 		if !warned() {
 			t.Error("n1 does not warn that it is fenced")
 		}
-		if err := os.RemoveAll(filepath.Join(b.data("n1"), enrollment.RetiredDir)); err != nil {
+		if err := os.RemoveAll(filepath.Join(f.DataDir("n1"), enrollment.RetiredDir)); err != nil {
 			t.Fatal(err)
 		}
 		if warned() {
@@ -906,15 +761,15 @@ func TestRecoveredTwice(t *testing.T) {
 func TestAddRightAfterRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.crash(name)
+			f.Crash(name)
 		}
-		if _, err := b.recover("n1", false); err != nil {
+		if _, err := f.TryRecover("n1", false); err != nil {
 			t.Fatal(err)
 		}
-		dir, info, err := enrollment.OpenDir(b.data("n1"))
+		dir, info, err := enrollment.OpenDir(f.DataDir("n1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -922,23 +777,23 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := b.nodes["n4"]
-		candidate, err := n.quorumRole.Candidate(false)
+		n := f.Nodes["n4"]
+		candidate, err := n.QuorumRole.Candidate(false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		req := b.sign(voterplan.PlanAddition(trust, [][]byte{candidate}, b.keyOf))
-		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		req := f.SignPlan(voterplan.PlanAddition(trust, [][]byte{candidate}, f.AgentKey))
+		if err := n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.trustStore.Adopt(trust.Raw()); err != nil { // as the next heartbeat would
+		if err := n.TrustStore.Adopt(trust.Raw()); err != nil { // as the next heartbeat would
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.voter.Load() == nil || n.quorumRole.Retired.Load() != nil {
-			t.Errorf("n4 is %s: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
+		if n.Voter() == nil || n.QuorumRole.Retired.Load() != nil {
+			t.Errorf("n4 is %s: %+v", n.FleetView.Role(), n.QuorumRole.Retired.Load())
 		}
 	})
 }
@@ -949,27 +804,27 @@ func TestAddRightAfterRecovery(t *testing.T) {
 func TestNotOutsideYet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		trust := b.trust(c)
-		req := b.sign(voterplan.PlanAddition(trust, [][]byte{b.candidate(c, "n2", false)}, b.keyOf))
-		n := b.nodes["n2"]
-		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		trust := f.Trust(c)
+		req := f.SignPlan(voterplan.PlanAddition(trust, [][]byte{f.Candidate(c, "n2", false)}, f.AgentKey))
+		n := f.Nodes["n2"]
+		if err := n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Heartbeat(t.Context(), b.id("n1")); err != nil {
+		if _, err := n.Heartbeat(t.Context(), f.ID("n1")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.voter.Load() == nil || n.raftMember().AddedToRaft() {
-			t.Fatalf("n2 is %s before being added to Raft: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
+		if n.Voter() == nil || n.RaftMember().AddedToRaft() {
+			t.Fatalf("n2 is %s before being added to Raft: %+v", n.FleetView.Role(), n.QuorumRole.Retired.Load())
 		}
-		b.mustChange(c, req)
-		b.wait(time.Minute, "n2 has its place", func() bool { return n.raftMember() != nil && n.raftMember().AddedToRaft() })
+		f.ChangeQuorum(c, req)
+		f.Await(time.Minute, "n2 has its place", func() bool { return n.RaftMember() != nil && n.RaftMember().AddedToRaft() })
 	})
 }
 
@@ -977,14 +832,97 @@ func TestNotOutsideYet(t *testing.T) {
 func TestStoppingVoterIsOnlyUnavailable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
-		b.crash("n2")
-		b.crash("n3")
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		f.Crash("n2")
+		f.Crash("n3")
 		time.Sleep(10 * time.Second)
 		ctx, stop := context.WithCancel(t.Context())
 		time.AfterFunc(50*time.Millisecond, stop)
-		_, err := b.nodes["n1"].voter.Load().Control.Enrol(ctx, nil)
+		_, err := f.Nodes["n1"].Voter().Control.Enrol(ctx, nil)
 		testcheck.Error(t, err, fleet.Unavailable, "stopped waiting")
+	})
+}
+
+// TestQuorumAddIsFinishedByTheNextLeader crashes the leader right after the new trust.json is
+// committed. The next leader must promote the new voters: the operator cannot retry, because
+// trust.json already lists them.
+func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 1, 2)
+		defer f.StopAll()
+		c := f.Client()
+		defer c.Close()
+		req := f.PlanGrowth(c, 3)
+		answered := make(chan error, 1)
+		go func() { answered <- c.Call(t.Context(), "ChangeQuorum", req, nil) }()
+		first := f.Nodes["n1"].Voter()
+		for first.Member.FSM.Store().Trust().Version < 2 {
+			select {
+			case <-first.Member.FSM.Store().WatchTrust():
+			case <-time.After(time.Minute):
+				t.Fatal("the new trust.json was not committed")
+			}
+		}
+		f.Crash("n1")
+		<-answered // the result does not matter
+		f.Start("n1")
+		deadline := time.Now().Add(5 * time.Minute)
+		for {
+			servers, err := f.Nodes["n1"].RaftMember().Raft.Servers()
+			if err != nil {
+				t.Fatal(err)
+			}
+			voters := 0
+			for _, s := range servers {
+				if s.Voter {
+					voters++
+				}
+			}
+			if voters == 3 {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%d voters of 3 five minutes after the crash", voters)
+			}
+			time.Sleep(time.Second)
+		}
+		c2 := f.Client()
+		defer c2.Close()
+		id := f.Send(c2)
+		f.CheckInvariants(id)
+	})
+}
+
+// TestQuorumAddIsRepeatedWhileItRuns retries a request while the original is still running, as
+// a client does after a broken connection. The retry must get the same result rather than a
+// conflict.
+func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 1, 2)
+		defer f.StopAll()
+		c := f.Client()
+		defer c.Close()
+		req := f.PlanGrowth(c, 3)
+		const times = 3
+		answered := make(chan error, times)
+		for range times {
+			go func() {
+				var done fleet.ChangeQuorumResult
+				err := c.Call(t.Context(), "ChangeQuorum", req, &done)
+				if err == nil && len(done.Voters) != 3 {
+					err = fmt.Errorf("%d voters in the answer", len(done.Voters))
+				}
+				answered <- err
+			}()
+		}
+		for range times {
+			if err := <-answered; err != nil {
+				t.Error(err)
+			}
+		}
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/memnet"
+	"fleet/node/sim"
 )
 
 // TestNoQuorumIsReportedQuickly checks that, with two of three voters unreachable, a request
@@ -16,25 +18,25 @@ import (
 func TestNoQuorumIsReportedQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
-		leader := b.awaitLeader("")
-		for name := range b.hosts {
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		leader := f.AwaitLeader()
+		for name := range f.Hosts {
 			if name != leader {
-				b.net.Isolate(b.hosts[name])
+				f.Net.Isolate(f.Hosts[name])
 			}
 		}
 		time.Sleep(10 * time.Second)
 		for _, limit := range []time.Duration{0, 5 * time.Second} {
-			cred := b.cred
-			cred.Addresses = []string{b.addr(leader)}
-			c, err := client.Open(t.Context(), cred, client.Options{Dial: b.host.DialContext, Timeout: limit})
+			cred := f.Credential
+			cred.Addresses = []string{f.Address(leader)}
+			c, err := client.Open(t.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Timeout: limit})
 			if err != nil {
 				t.Fatal(err)
 			}
 			for what, ask := range map[string]func(context.Context) error{
 				"a read":    func(ctx context.Context) error { return c.Call(ctx, "DescribeNodes", nil, nil) },
-				"a command": func(context.Context) error { _, err := b.send(c); return err },
+				"a command": func(context.Context) error { _, err := f.TrySend(c); return err },
 			} {
 				began := time.Now()
 				err := ask(t.Context())
@@ -50,7 +52,52 @@ func TestNoQuorumIsReportedQuickly(t *testing.T) {
 			}
 			c.Close()
 		}
-		b.net.HealAll()
-		b.awaitLeader("")
+		f.Net.HealAll()
+		f.AwaitLeader()
+	})
+}
+
+func TestMinorityCommitsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		leader := f.AwaitLeader()
+		old := f.Nodes[leader].Voter()
+		var others []*memnet.Host
+		for name, h := range f.Hosts {
+			if name != leader {
+				others = append(others, h)
+			}
+		}
+		f.Net.Partition([]*memnet.Host{f.Hosts[leader], f.OperatorHost}, others)
+		time.Sleep(5 * time.Second)
+		if _, err := old.Control.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
+			t.Errorf("a read on the minority side: %v, want no quorum", err)
+		}
+		now := f.AwaitLeaderOtherThan(leader)
+		if _, err := f.Nodes[now].Voter().Control.Read(t.Context(), false); err != nil {
+			t.Errorf("a read on the majority side: %v", err)
+		}
+		c := f.Client() // reaches only the old leader
+		_, err := f.TrySend(c)
+		if fleet.KindOf(err) != fleet.NoQuorum {
+			t.Errorf("a command on the minority side: %v, want no quorum", err)
+		}
+		c.Close()
+		f.Net.HealAll()
+		time.Sleep(10 * time.Second)
+		var hashes []string
+		for name, n := range f.Nodes {
+			if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
+				t.Errorf("read on %s after the partition healed: %v", name, err)
+			}
+			hashes = append(hashes, n.RaftMember().FSM.Hash().String())
+		}
+		for _, h := range hashes[1:] {
+			if h != hashes[0] {
+				t.Errorf("states differ after the partition healed: %v", hashes)
+			}
+		}
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"os"
@@ -10,6 +10,7 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 var restoreHint = regexp.MustCompile(`move (\S+) away, and .*fleet backup restore`)
@@ -18,50 +19,50 @@ func TestOnlyVoterFollowsRestoreHints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDamageFixture(t, 1, "n1")
-		defer f.stopAll()
+		defer f.StopAll()
 		f.surviveByRestore("quorum/raft.db")
-		f.surviveByRestore("keys/agent.key", spareOf("agent.key"))
-		f.surviveByRestore("trust.json", spareOf("trust.json"))
+		f.surviveByRestore("keys/agent.key", sim.SpareOf("agent.key"))
+		f.surviveByRestore("trust.json", sim.SpareOf("trust.json"))
 	})
 }
 
 // surviveByRestore empties files of the victim, and follows the hint to restore a backup.
 func (f *damageFixture) surviveByRestore(names ...string) {
-	saved, _ := (&windowFleet{simulation: f.simulation}).backup()
-	keys, err := f.nodes[f.victim].self.Dir().HostParts()
-	testcheck.NoError(f.t, err)
+	saved, _ := f.Backup()
+	keys, err := f.Nodes[f.victim].Self.Dir().HostParts()
+	testcheck.NoError(f.T, err)
 	saved.Parts = keys
 
-	f.crash(f.victim)
+	f.Crash(f.victim)
 	for _, name := range names {
-		f.damageFile(f.victim, name, "empty")
+		f.DamageFile(f.victim, name, "empty")
 	}
-	fromDoctor := f.problemsOf(f.victim)[0].Remedy
-	err = f.tryStart(f.victim)
+	fromDoctor := f.DamagedFiles(f.victim)[0].Remedy
+	err = f.TryStart(f.victim)
 	fromAgent := fleet.HintOf(err)
 	if err == nil {
-		fromAgent = f.votingHint(f.victim)
-		f.crash(f.victim)
+		fromAgent = f.VotingHint(f.victim)
+		f.Crash(f.victim)
 	}
 	match := restoreHint.FindStringSubmatch(fromAgent)
 	if match == nil || fromAgent != fromDoctor {
-		f.t.Fatalf("%v: the agent advises %q, and doctor %q", names, fromAgent, fromDoctor)
+		f.T.Fatalf("%v: the agent advises %q, and doctor %q", names, fromAgent, fromDoctor)
 	}
 
-	testcheck.NoError(f.t, os.RemoveAll(match[1]))
-	file, root := f.rootKey()
-	_, err = enrollment.RestoreFleet(f.t.Context(), enrollment.RestoreOptions{
-		DataDir: f.data(f.victim),
+	testcheck.NoError(f.T, os.RemoveAll(match[1]))
+	file, root := f.RootKey()
+	_, err = enrollment.RestoreFleet(f.T.Context(), enrollment.RestoreOptions{
+		DataDir: f.DataDir(f.victim),
 		Backup:  saved,
 		Root:    root,
 		File:    file,
 		Confirm: func(*enrollment.Recoverable) error { return nil },
-		Now:     f.clock(f.victim),
-		Dial:    f.hosts[f.victim].DialContext,
+		Now:     f.Clock(f.victim),
+		Dial:    f.Hosts[f.victim].DialContext,
 	})
-	testcheck.NoError(f.t, err)
+	testcheck.NoError(f.T, err)
 
-	f.start(f.victim)
+	f.Start(f.victim)
 	time.Sleep(time.Minute) // until the other host has followed
 	f.runEverywhere()
 }

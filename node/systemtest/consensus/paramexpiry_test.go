@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"encoding/json"
@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/parampolicy"
 	"fleet/node/ssm"
@@ -19,35 +20,35 @@ import (
 // entry nor its request for a second signature deletes the parameter. At the real time, the voters do.
 func TestParameterExpiresByTheVotersClocks(t *testing.T) {
 	t.Parallel()
-	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
+	sim.Run(t, 3, 0, sim.Options{}, func(f *sim.Fleet) {
 		const name = "/token"
-		due := f.now().Add(time.Hour)
+		due := f.Now().Add(time.Hour)
 		policies, err := json.Marshal(parampolicy.List{{
 			Status: parampolicy.Pending, Type: parampolicy.Expiration, Text: `{"Attributes":{"Timestamp":"` + ssm.ISO(due.UnixNano()) + `"}}`,
 		}})
-		testcheck.NoError(f.t, err)
-		f.define(definition.Parameter, client.Change{
+		testcheck.NoError(f.T, err)
+		f.Define(definition.Parameter, client.Change{
 			DefineItem: fleet.DefineItem{Name: name, Annotations: map[string]string{fleet.PoliciesAnnotation: string(policies)}},
 			Content:    []byte("value"),
 		})
 
-		leader := f.nodes[f.awaitLeader("")]
+		leader := f.Nodes[f.AwaitLeader()]
 		exists := func() bool { return leader.StateMachine().Store().Newest(definition.Parameter, name) != nil }
 		ahead := due.Add(time.Minute).UnixNano()
 
-		testcheck.NoError(f.t, leader.ProposeHere(f.t.Context(), &entry.ExpireParameter{Stamp: ahead, Name: name}))
-		testcheck.NoError(f.t, leader.ProposeHere(f.t.Context(), &entry.Retire{Stamp: ahead}))
+		testcheck.NoError(f.T, leader.TryPropose(f.T.Context(), &entry.ExpireParameter{Stamp: ahead, Name: name}))
+		testcheck.NoError(f.T, leader.TryPropose(f.T.Context(), &entry.Retire{Stamp: ahead}))
 		time.Sleep(time.Second) // the followers apply it
-		member := leader.raftMember()
+		member := leader.RaftMember()
 		for _, voter := range member.OtherVoters() {
-			_, err := rpc.MethodExpiry.Call(f.t.Context(), member.RPC, rpc.QuorumHost(voter), &rpc.ExpiryRequest{Name: name, Stamp: ahead})
-			testcheck.Error(f.t, err, fleet.Conflict, "has not expired by its clock")
+			_, err := rpc.MethodExpiry.Call(f.T.Context(), member.RPC, rpc.QuorumHost(voter), &rpc.ExpiryRequest{Name: name, Stamp: ahead})
+			testcheck.Error(f.T, err, fleet.Conflict, "has not expired by its clock")
 		}
 		if !exists() {
-			f.t.Fatal("the parameter was deleted an hour early")
+			f.T.Fatal("the parameter was deleted an hour early")
 		}
 
-		f.jumpTo(due)
-		f.wait(time.Minute, "the voters delete the parameter", func() bool { return !exists() })
+		f.JumpTo(due)
+		f.Await(time.Minute, "the voters delete the parameter", func() bool { return !exists() })
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"fmt"
@@ -6,27 +6,29 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // newDistantVoters returns three voters with a round trip between any two of them.
-func newDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) *simulation {
-	setMultiplier := func(_ string, c *Config) { c.Timing.RaftMultiplier = multiplier }
-	b := newSimulationWith(t, 3, 0, simulationOptions{config: setMultiplier})
-	b.net.SetLatency(0)
-	for _, host := range b.hosts {
+func newDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) *sim.Fleet {
+	setMultiplier := func(_ string, c *node.Config) { c.Timing.RaftMultiplier = multiplier }
+	f := sim.NewWith(t, 3, 0, sim.Options{Configure: setMultiplier})
+	f.Net.SetLatency(0)
+	for _, host := range f.Hosts {
 		host.SetDistance(roundTrip / 4) // a round trip crosses the links of both voters twice
 	}
-	return b
+	return f
 }
 
 // keepsLeader reports whether one voter leads for a whole minute.
-func (b *simulation) keepsLeader() bool {
-	leader := b.leader()
+func keepsLeader(f *sim.Fleet) bool {
+	leader := f.Leader()
 	for range 600 {
 		time.Sleep(100 * time.Millisecond)
-		if b.leader() != leader {
+		if f.Leader() != leader {
 			return false
 		}
 	}
@@ -52,26 +54,26 @@ func TestRaftMultiplier(t *testing.T) {
 }
 
 func checkDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) {
-	b := newDistantVoters(t, multiplier, roundTrip)
-	defer b.stopAll()
-	if !b.keepsLeader() {
+	f := newDistantVoters(t, multiplier, roundTrip)
+	defer f.StopAll()
+	if !keepsLeader(f) {
 		t.Fatal("the first leader lost its leadership")
 	}
 
-	first := b.leader()
-	b.crash(first)
+	first := f.Leader()
+	f.Crash(first)
 	crashed := time.Now()
-	b.awaitLeader(first)
+	f.AwaitLeaderOtherThan(first)
 	t.Logf("new leader after %s", time.Since(crashed))
-	if !b.keepsLeader() {
+	if !keepsLeader(f) {
 		t.Fatal("the second leader lost its leadership")
 	}
 
-	b.start(first)
-	b.ready(first)
-	c := b.client()
+	f.Start(first)
+	f.AwaitReady(first)
+	c := f.Client()
 	defer c.Close()
-	if counts := b.checkInvariants(b.mustSend(c)); counts[fleet.Success] != 3 {
+	if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 3 {
 		t.Errorf("got %v, want three successes", counts)
 	}
 }
@@ -79,9 +81,9 @@ func checkDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) {
 func TestDefaultTimingFailsOnASlowLink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newDistantVoters(t, 1, 1200*time.Millisecond)
-		defer b.stopAll()
-		if b.keepsLeader() {
+		f := newDistantVoters(t, 1, 1200*time.Millisecond)
+		defer f.StopAll()
+		if keepsLeader(f) {
 			t.Error("the leader survived a round trip that is longer than its lease")
 		}
 	})
@@ -91,14 +93,14 @@ func TestDefaultTimingFailsOnASlowLink(t *testing.T) {
 func TestRequestWaitsForASlowElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newDistantVoters(t, 5, 4*time.Millisecond)
-		defer b.stopAll()
-		c := b.client()
+		f := newDistantVoters(t, 5, 4*time.Millisecond)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
 		time.Sleep(time.Second)
 
-		b.crash(b.leader())
-		b.mustSend(c)
+		f.Crash(f.Leader())
+		f.Send(c)
 	})
 }
 
@@ -106,14 +108,14 @@ func TestRequestWaitsForASlowElection(t *testing.T) {
 func TestLeaderSurvivesAShortStall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newDistantVoters(t, 1, 4*time.Millisecond)
-		defer b.stopAll()
+		f := newDistantVoters(t, 1, 4*time.Millisecond)
+		defer f.StopAll()
 		time.Sleep(5 * time.Second)
 
-		leader := b.hosts[b.leader()]
+		leader := f.Hosts[f.Leader()]
 		leader.SetDistance(350 * time.Millisecond)
 		time.AfterFunc(time.Second, func() { leader.SetDistance(time.Millisecond) })
-		if !b.keepsLeader() {
+		if !keepsLeader(f) {
 			t.Error("responses that took 0.7 s caused an election")
 		}
 	})

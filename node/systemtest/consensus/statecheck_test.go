@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"strings"
@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 )
 
@@ -17,11 +18,11 @@ func TestStatesAreCompared(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		named := func() (by []string) {
 			for _, name := range []string{"n1", "n2", "n3"} {
-				for _, w := range b.nodes[name].LocalStatus().Warnings {
+				for _, w := range f.Nodes[name].LocalStatus().Warnings {
 					if w.Code == warning.VoterStateDiffers.Code && strings.HasPrefix(w.Message, "the state of n2 differs") && w.Remedy != "" {
 						by = append(by, name)
 					} else if w.Code == warning.VoterStateDiffers.Code {
@@ -35,11 +36,11 @@ func TestStatesAreCompared(t *testing.T) {
 		if by := named(); by != nil {
 			t.Errorf("%v say that a state differs, and none does", by)
 		}
-		if of := b.nodes["n1"].voter.Load().Checks.Compared(); of != 3 {
+		if of := f.Nodes["n1"].Voter().Checks.Compared(); of != 3 {
 			t.Errorf("the last comparison was of %d voters, want one of three", of)
 		}
-		txn := b.nodes["n2"].voter.Load().Store().Write()
-		row := *txn.Node(b.nodes["n4"].ID())
+		txn := f.Nodes["n2"].Voter().Store().Write()
+		row := *txn.Node(f.Nodes["n4"].ID())
 		row.Labels = map[string]string{"role": "db"}
 		txn.PutNode(&row)
 		txn.Commit()
@@ -52,12 +53,12 @@ func TestStatesAreCompared(t *testing.T) {
 		if took > crosscheck.MarkEvery+crosscheck.StatesTime {
 			t.Errorf("named by %v after %v, want all within %v", named(), took, crosscheck.MarkEvery+crosscheck.StatesTime)
 		}
-		if b.awaitLeader("") == "n2" {
+		if f.AwaitLeader() == "n2" {
 			t.Error("a voter whose state differs leads on")
 		}
-		b.crash("n2")
-		b.start("n2")
-		b.ready("n2")
+		f.Crash("n2")
+		f.Start("n2")
+		f.AwaitReady("n2")
 		time.Sleep(2*crosscheck.MarkEvery + crosscheck.StatesTime)
 		if by := named(); by != nil {
 			t.Errorf("%v say that a state differs after a restart", by)

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"fmt"
@@ -9,10 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 // TestHostsMove changes the addresses of running hosts, sometimes while others are offline. No
@@ -36,21 +38,21 @@ func TestHostsMove(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulationWith(t, 3, 4, simulationOptions{follow: true})
-				defer b.stopAll()
+				f := sim.NewWith(t, 3, 4, sim.Options{DetectAddresses: true})
+				defer f.StopAll()
 				time.Sleep(2 * time.Minute)
 				for _, name := range strings.Fields(tc.off) {
-					b.crash(name)
+					f.Crash(name)
 				}
 				for i, name := range strings.Fields(tc.move) {
-					b.hosts[name].Move(fmt.Sprintf("10.0.1.%d", i+1))
+					f.Hosts[name].Move(fmt.Sprintf("10.0.1.%d", i+1))
 				}
-				if len(strings.Fields(tc.move)) == len(b.hosts) {
+				if len(strings.Fields(tc.move)) == len(f.Hosts) {
 					var all []string
-					for name := range b.hosts {
-						all = append(all, b.addr(name))
+					for name := range f.Hosts {
+						all = append(all, f.Address(name))
 					}
-					o := enrollment.RejoinOptions{DataDir: b.data("n1"), Addresses: all, Now: time.Now, Dial: b.hosts["n1"].DialContext}
+					o := enrollment.RejoinOptions{DataDir: f.DataDir("n1"), Addresses: all, Now: time.Now, Dial: f.Hosts["n1"].DialContext}
 					var typed sync.WaitGroup
 					typed.Go(func() {
 						if r, err := enrollment.RejoinHost(t.Context(), o); err != nil || len(r.Answered) != 4 {
@@ -59,25 +61,25 @@ func TestHostsMove(t *testing.T) {
 					})
 					// One host responds before the voter has noticed its own move, and then crashes.
 					time.Sleep(time.Second)
-					b.crash("n5")
+					f.Crash("n5")
 					tc.off += " n5"
 					typed.Wait()
 				}
 				if tc.off != "" {
 					time.Sleep(5 * time.Minute)
 					for _, name := range strings.Fields(tc.off) {
-						b.start(name)
+						f.Start(name)
 					}
 				}
 				began := time.Now()
 				if tc.off != "" { // it can take over a minute until a voter calls, and a command that misses a host ends after four
-					b.wait(2*time.Minute, "all hosts to find the voters", func() bool {
-						return !slices.ContainsFunc(strings.Fields(tc.off), func(name string) bool { return !b.nodes[name].LocalStatus().QuorumReachable })
+					f.Await(2*time.Minute, "all hosts to find the voters", func() bool {
+						return !slices.ContainsFunc(strings.Fields(tc.off), func(name string) bool { return !f.Nodes[name].LocalStatus().QuorumReachable })
 					})
 				}
-				b.awaitAllReachable(began.Add(2 * time.Minute))
+				awaitAllReachable(f, began.Add(2*time.Minute))
 				t.Logf("all ran a command after %s", time.Since(began))
-				b.awaitAddresses(began.Add(2 * time.Minute))
+				awaitAddresses(f, began.Add(2*time.Minute))
 				t.Logf("the registry has their addresses after %s", time.Since(began))
 			})
 		})
@@ -88,12 +90,12 @@ func TestHostsMove(t *testing.T) {
 func TestMovedVoterStartsAtItsNewAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulationWith(t, 1, 0, simulationOptions{follow: true})
-		defer b.stopAll()
-		b.crash("n1")
-		b.hosts["n1"].Move("10.0.1.1")
-		b.start("n1")
-		if got, want := b.nodes["n1"].LocalStatus().Address, b.addr("n1"); got != want {
+		f := sim.NewWith(t, 1, 0, sim.Options{DetectAddresses: true})
+		defer f.StopAll()
+		f.Crash("n1")
+		f.Hosts["n1"].Move("10.0.1.1")
+		f.Start("n1")
+		if got, want := f.Nodes["n1"].LocalStatus().Address, f.Address("n1"); got != want {
 			t.Errorf("the voter started at %s, want %s", got, want)
 		}
 	})
@@ -104,49 +106,49 @@ func TestFalseAddresses(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulationWith(t, 3, 3, simulationOptions{follow: true})
-		defer b.stopAll()
+		f := sim.NewWith(t, 3, 3, sim.Options{DetectAddresses: true})
+		defer f.StopAll()
 		within := func() time.Time { return time.Now().Add(time.Minute) }
 
 		// An agent and a voter advertise another host's address.
-		b.config = func(name string, c *Config) {
+		f.Configure = func(name string, c *node.Config) {
 			if name == "n5" || name == "n3" {
-				c.Advertise = b.addr("n4")
+				c.Advertise = f.Address("n4")
 			}
 		}
 		for _, name := range []string{"n5", "n3"} {
-			b.crash(name)
-			b.start(name)
+			f.Crash(name)
+			f.Start(name)
 		}
 		time.Sleep(time.Minute)
-		b.awaitAllReachable(within())
-		b.config = nil
+		awaitAllReachable(f, within())
+		f.Configure = nil
 
 		// Replay a voter's node record from before it moved.
-		old := b.nodes["n2"].credentials.Record()
-		b.hosts["n2"].Move("10.0.1.2")
-		b.awaitAllReachable(within())
-		for name := range b.hosts {
+		old := f.Nodes["n2"].Credentials.Record()
+		f.Hosts["n2"].Move("10.0.1.2")
+		awaitAllReachable(f, within())
+		for name := range f.Hosts {
 			if _, _, err := enrollment.Visit(t.Context(), enrollment.VisitOptions{
-				Address: b.addr(name), Root: b.nodes["n1"].self.Info().Root(), Record: old, Now: time.Now, Dial: b.host.DialContext,
+				Address: f.Address(name), Root: f.Nodes["n1"].Self.Info().Root(), Record: old, Now: time.Now, Dial: f.OperatorHost.DialContext,
 			}); err != nil {
 				t.Fatal(err)
 			}
-			b.wait(time.Minute, name+" to know where n2 is", func() bool {
-				return slices.Contains(b.nodes[name].addressBook.Of(b.nodes["n2"].ID()), b.addr("n2"))
+			f.Await(time.Minute, name+" to know where n2 is", func() bool {
+				return slices.Contains(f.Nodes[name].AddressBook.Of(f.Nodes["n2"].ID()), f.Address("n2"))
 			})
 		}
 
 		// A voter moves while its clock is a day ahead, and again after the clock is corrected.
-		b.skew("n2", 24*time.Hour)
-		b.crash("n2")
-		b.hosts["n2"].Move("10.0.1.3")
-		b.start("n2")
+		f.SetSkew("n2", 24*time.Hour)
+		f.Crash("n2")
+		f.Hosts["n2"].Move("10.0.1.3")
+		f.Start("n2")
 		time.Sleep(2 * time.Minute)
-		b.skew("n2", 0)
-		b.awaitAllReachable(within())
-		b.hosts["n2"].Move("10.0.1.4")
-		b.awaitAllReachable(within())
+		f.SetSkew("n2", 0)
+		awaitAllReachable(f, within())
+		f.Hosts["n2"].Move("10.0.1.4")
+		awaitAllReachable(f, within())
 	})
 }
 
@@ -155,58 +157,58 @@ func TestFalseAddresses(t *testing.T) {
 func TestRecoveredElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulationWith(t, 3, 1, simulationOptions{follow: true})
-		defer b.stopAll()
+		f := sim.NewWith(t, 3, 1, sim.Options{DetectAddresses: true})
+		defer f.StopAll()
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.crash(name)
+			f.Crash(name)
 		}
-		b.hosts["n1"].Move("10.0.1.1")
-		if _, err := b.recover("n1", false); err != nil {
+		f.Hosts["n1"].Move("10.0.1.1")
+		if _, err := f.TryRecover("n1", false); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n1")
-		n := b.nodes["n1"]
-		b.wait(time.Minute, "the new address in the registry", func() bool { return n.fleetView.RegisteredAddress(n.ID()) == b.addr("n1") })
+		f.Start("n1")
+		n := f.Nodes["n1"]
+		f.Await(time.Minute, "the new address in the registry", func() bool { return n.FleetView.RegisteredAddress(n.ID()) == f.Address("n1") })
 	})
 }
 
 // awaitAllReachable waits until a command runs on every host.
-func (b *simulation) awaitAllReachable(until time.Time) {
-	b.t.Helper()
+func awaitAllReachable(f *sim.Fleet, until time.Time) {
+	f.T.Helper()
 	for {
 		counts := map[fleet.InvocationState]int{}
 		var voters []string
-		for name := range b.hosts {
-			if n := b.nodes[name]; n.fleetView.Role() == fleet.RoleNameVoter {
-				voters = append(voters, b.addr(name))
+		for name := range f.Hosts {
+			if n := f.Nodes[name]; n.FleetView.Role() == fleet.RoleNameVoter {
+				voters = append(voters, f.Address(name))
 			}
 		}
-		c, err := client.Open(b.t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Now: time.Now, Addresses: voters})
+		c, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: time.Now, Addresses: voters})
 		if err == nil {
 			var id fleet.CommandID
-			if id, err = b.send(c); err == nil {
-				counts = b.checkInvariants(id)
+			if id, err = f.TrySend(c); err == nil {
+				counts = f.CheckInvariants(id)
 			}
 			c.Close()
 		}
-		if counts[fleet.Success] == len(b.hosts) {
+		if counts[fleet.Success] == len(f.Hosts) {
 			return
 		}
 		if time.Now().After(until) {
-			b.t.Fatalf("not every host runs commands: %v %v", counts, err)
+			f.T.Fatalf("not every host runs commands: %v %v", counts, err)
 		}
 		time.Sleep(time.Second)
 	}
 }
 
 // awaitAddresses waits until every voter's registry has every host's current address.
-func (b *simulation) awaitAddresses(until time.Time) {
-	b.t.Helper()
+func awaitAddresses(f *sim.Fleet, until time.Time) {
+	f.T.Helper()
 	for {
 		var wrong []string
 		for _, voter := range []string{"n1", "n2", "n3"} {
-			for name, n := range b.nodes {
-				if at := b.nodes[voter].fleetView.RegisteredAddress(n.ID()); at != b.addr(name) {
+			for name, n := range f.Nodes {
+				if at := f.Nodes[voter].FleetView.RegisteredAddress(n.ID()); at != f.Address(name) {
 					wrong = append(wrong, fmt.Sprintf("%s has %s at %s", voter, name, at))
 				}
 			}
@@ -215,7 +217,7 @@ func (b *simulation) awaitAddresses(until time.Time) {
 			return
 		}
 		if time.Now().After(until) {
-			b.t.Fatalf("the registry is wrong: %s", strings.Join(wrong, ", "))
+			f.T.Fatalf("the registry is wrong: %s", strings.Join(wrong, ", "))
 		}
 		time.Sleep(time.Second)
 	}

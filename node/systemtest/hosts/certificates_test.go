@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"context"
@@ -20,30 +20,31 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 )
 
-// later restarts the whole fleet after the given downtime, and returns a client with a matching clock.
-func (b *simulation) later(off time.Duration) (*client.Client, func() time.Time) {
-	b.t.Helper()
-	for name := range b.hosts {
-		if b.nodes[name] != nil {
-			b.crash(name)
+// clientAfter restarts the whole fleet after the given downtime, and returns a client with a matching clock.
+func clientAfter(f *sim.Fleet, off time.Duration) (*client.Client, func() time.Time) {
+	f.T.Helper()
+	for name := range f.Hosts {
+		if f.Nodes[name] != nil {
+			f.Crash(name)
 		}
-		b.skew(name, off)
+		f.SetSkew(name, off)
 	}
-	for name := range b.hosts {
-		b.start(name)
+	for name := range f.Hosts {
+		f.Start(name)
 	}
-	for name := range b.hosts {
-		b.ready(name)
+	for name := range f.Hosts {
+		f.AwaitReady(name)
 	}
-	b.awaitLeader("")
+	f.AwaitLeader()
 	now := func() time.Time { return time.Now().Add(off) }
-	c, err := client.Open(b.t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Now: now})
+	c, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: now})
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	return c, now
 }
@@ -55,14 +56,14 @@ func TestQuorumRenew(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		b.use400DayCertificates("n1", "n2", "n3")
-		c, now := b.later(350 * 24 * time.Hour)
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		use400DayCertificates(f, "n1", "n2", "n3")
+		c, now := clientAfter(f, 350*24*time.Hour)
 		defer c.Close()
 		warned := func() (names []string) {
 			var s fleet.GetStatusResult
-			b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &s)
+			f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 			for _, w := range s.Warnings {
 				if w.Code == "QuorumCertificateExpiring" {
 					names = append(names, strings.Fields(w.Message)[4])
@@ -76,13 +77,13 @@ func TestQuorumRenew(t *testing.T) {
 		}
 		var candidates [][]byte
 		for _, name := range []string{"n1", "n2", "n3"} {
-			candidates = append(candidates, b.candidate(c, name, false))
+			candidates = append(candidates, f.Candidate(c, name, false))
 		}
-		plan, err := voterplan.PlanRenewal(b.trust(c), candidates, b.keyOf)
+		plan, err := voterplan.PlanRenewal(f.Trust(c), candidates, f.AgentKey)
 		if err != nil {
 			t.Fatal(err)
 		}
-		file, root := b.rootKey()
+		file, root := f.RootKey()
 		req, err := plan.Sign(root, file, now())
 		if err != nil {
 			t.Fatal(err)
@@ -90,20 +91,20 @@ func TestQuorumRenew(t *testing.T) {
 		if req.Trust != nil {
 			t.Error("a renewal signs a trust.json")
 		}
-		b.mustChange(c, req)
+		f.ChangeQuorum(c, req)
 		if names := warned(); len(names) > 0 {
 			t.Errorf("after the renewal status warns of %v", names)
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if left := b.nodes[name].self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 49*365*oneDay {
+			if left := f.Nodes[name].Self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 49*365*sim.Day {
 				t.Errorf("the certificate of %s lasts another %s", name, left)
 			}
-			b.crash(name)
-			b.start(name) // reload the certificates from disk
+			f.Crash(name)
+			f.Start(name) // reload the certificates from disk
 		}
-		b.awaitLeader("")
+		f.AwaitLeader()
 		var q fleet.DescribeQuorumResult
-		b.mustCall(c, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
+		f.CallWith(c, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
 		for _, m := range q.Members {
 			if m.Role != fleet.RoleNameVoter {
 				t.Errorf("%s is %s", m.Name, m.Role)
@@ -117,16 +118,16 @@ func TestQuorumRenew(t *testing.T) {
 func TestCARotate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		c := b.client()
-		old := b.nodes["n4"].credentials.IssuedBy()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		c := f.Client()
+		old := f.Nodes["n4"].Credentials.IssuedBy()
 		var candidates [][]byte
 		for _, name := range []string{"n1", "n2", "n3"} {
-			candidates = append(candidates, b.candidate(c, name, true))
+			candidates = append(candidates, f.Candidate(c, name, true))
 		}
-		b.mustChange(c, b.sign(voterplan.PlanRotation(b.trust(c), candidates, b.keyOf, time.Now())))
-		trust := b.trust(c)
+		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanRotation(f.Trust(c), candidates, f.AgentKey, time.Now())))
+		trust := f.Trust(c)
 		current := map[fleet.PublicKey]bool{}
 		for _, i := range trust.Issuers {
 			current[i.Key] = i.Until == 0
@@ -134,31 +135,31 @@ func TestCARotate(t *testing.T) {
 		if len(current) != 6 || current[old] {
 			t.Errorf("issuing keys after the rotation: %+v", trust.Issuers)
 		}
-		b.wait(time.Minute, "the voters issue with their new keys", func() bool {
+		f.Await(time.Minute, "the voters issue with their new keys", func() bool {
 			return !slices.ContainsFunc([]string{"n1", "n2", "n3"}, func(name string) bool {
-				return !current[b.nodes[name].raftMember().Issuer().Key.Public()]
+				return !current[f.Nodes[name].RaftMember().Issuer().Key.Public()]
 			})
 		})
-		id := b.mustSend(c)
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
+		id := f.Send(c)
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("right after the rotation: %v", counts)
 		}
-		if b.nodes["n4"].credentials.IssuedBy() != old {
+		if f.Nodes["n4"].Credentials.IssuedBy() != old {
 			t.Error("n4 renewed immediately; renewals must be spread over time")
 		}
 		c.Close()
 
-		c, now := b.later(5 * 24 * time.Hour)
+		c, now := clientAfter(f, 5*24*time.Hour)
 		defer c.Close()
-		b.wait(2*time.Hour, "every host has a certificate by a new key", func() bool {
-			for name := range b.hosts {
-				if !current[b.nodes[name].credentials.IssuedBy()] {
+		f.Await(2*time.Hour, "every host has a certificate by a new key", func() bool {
+			for name := range f.Hosts {
+				if !current[f.Nodes[name].Credentials.IssuedBy()] {
 					return false
 				}
 			}
 			return true
 		})
-		if b.trust(c).Issuer(old, now().Add(3*24*time.Hour)) {
+		if f.Trust(c).Issuer(old, now().Add(3*24*time.Hour)) {
 			t.Error("the old key is still trusted after a week")
 		}
 	})
@@ -203,19 +204,19 @@ func TestRevocation(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
 		key, err := identity.GenerateKey()
 		if err != nil {
 			t.Fatal(err)
 		}
 		public := key.Public()
-		b.mustCall(c, "CreateOperator", fleet.CreateOperatorRequest{Name: "eve", PublicKey: public[:], May: []string{"SendCommand"}}, nil)
-		cred := b.cred
+		f.CallWith(c, "CreateOperator", fleet.CreateOperatorRequest{Name: "eve", PublicKey: public[:], May: []string{"SendCommand"}}, nil)
+		cred := f.Credential
 		cred.Operator, cred.Key = "eve", key
-		far := b.net.Host("10.0.7.7")
+		far := f.Net.Host("10.0.7.7")
 		eve, err := client.Open(t.Context(), cred, client.Options{Dial: far.DialContext})
 		if err != nil {
 			t.Fatal(err)
@@ -223,21 +224,19 @@ func TestRevocation(t *testing.T) {
 		defer eve.Close()
 
 		// n1 issued every host's certificate, so it is the worst case.
-		b.net.Host("10.0.6.6")
-		th := b.thief("n1")
-		b.crash("n1")
-		b.awaitLeader("")
-		to := map[string]fleet.NodeID{"n2": b.id("n2"), "n3": b.id("n3"), "n4": b.id("n4")}
-		th.hold(t, "Raft", transport.Raft, fleet.RoleQuorum, b.addr("n2"), fleet.RoleQuorum, to["n2"])
-		th.hold(t, "the reverse connection", transport.Reverse, fleet.RoleAgent, b.addr("n2"), fleet.RoleQuorum, to["n2"])
-		th.call(t, "calls of the quorum to a voter", fleet.RoleQuorum, b.addr("n2"), rpc.QuorumHost(to["n2"]))
-		th.call(t, "calls of the quorum to a host", fleet.RoleQuorum, b.addr("n4"), rpc.Agent(to["n4"]))
-		th.call(t, "calls of a host to a voter", fleet.RoleAgent, b.addr("n3"), rpc.QuorumHost(to["n3"]))
-		th.call(t, "calls of a host to a host", fleet.RoleAgent, b.addr("n4"), rpc.Agent(to["n4"]))
-		b.mu.Lock()
-		b.childDuration = time.Hour
-		b.mu.Unlock()
-		id := b.mustSend(eve)
+		f.Net.Host("10.0.6.6")
+		th := newImpersonator(f, "n1")
+		f.Crash("n1")
+		f.AwaitLeader()
+		to := map[string]fleet.NodeID{"n2": f.ID("n2"), "n3": f.ID("n3"), "n4": f.ID("n4")}
+		th.hold(t, "Raft", transport.Raft, fleet.RoleQuorum, f.Address("n2"), fleet.RoleQuorum, to["n2"])
+		th.hold(t, "the reverse connection", transport.Reverse, fleet.RoleAgent, f.Address("n2"), fleet.RoleQuorum, to["n2"])
+		th.call(t, "calls of the quorum to a voter", fleet.RoleQuorum, f.Address("n2"), rpc.QuorumHost(to["n2"]))
+		th.call(t, "calls of the quorum to a host", fleet.RoleQuorum, f.Address("n4"), rpc.Agent(to["n4"]))
+		th.call(t, "calls of a host to a voter", fleet.RoleAgent, f.Address("n3"), rpc.QuorumHost(to["n3"]))
+		th.call(t, "calls of a host to a host", fleet.RoleAgent, f.Address("n4"), rpc.Agent(to["n4"]))
+		f.SetRunTime(time.Hour)
+		id := f.Send(eve)
 		watching, stop := context.WithCancel(t.Context())
 		defer stop()
 		watched := make(chan error, 1)
@@ -245,8 +244,8 @@ func TestRevocation(t *testing.T) {
 			watched <- eve.Watch(watching, fleet.WatchCommandRequest{CommandId: id}, func(fleet.WatchEvent) error { return nil })
 		}()
 		connected := func() (n int) {
-			for name := range b.nodes {
-				for _, conn := range b.nodes[name].transport.Open() {
+			for name := range f.Nodes {
+				for _, conn := range f.Nodes[name].Transport.Open() {
 					if host, _, _ := net.SplitHostPort(conn.RemoteAddr().String()); conn.Proto == transport.API && host == "10.0.7.7" {
 						n++
 					}
@@ -266,9 +265,9 @@ func TestRevocation(t *testing.T) {
 			t.Error("test setup: the operator's watch has no connection")
 		}
 
-		b.mustChange(c, b.replaceVoter(c, "n1", "n5", true))
-		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(b.id("n1"))}, nil)
-		b.mustCall(c, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "eve"}, nil)
+		f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n5", true))
+		f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n1"))}, nil)
+		f.CallWith(c, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "eve"}, nil)
 		revoked := time.Now()
 		worst := time.Duration(0)
 		for what, conn := range th.held {
@@ -279,7 +278,7 @@ func TestRevocation(t *testing.T) {
 				t.Errorf("%s is open 30 seconds after it was revoked", what)
 			}
 		}
-		b.wait(30*time.Second-time.Since(revoked), "the dismissed operator has no connection", func() bool { return connected() == 0 })
+		f.Await(30*time.Second-time.Since(revoked), "the dismissed operator has no connection", func() bool { return connected() == 0 })
 		worst = max(worst, time.Since(revoked))
 		stop()
 		if err := <-watched; err == nil {
@@ -295,29 +294,27 @@ func TestRevocation(t *testing.T) {
 			{fleet.RoleQuorum, "n2", fleet.RoleQuorum}, {fleet.RoleQuorum, "n4", fleet.RoleAgent},
 			{fleet.RoleAgent, "n3", fleet.RoleQuorum}, {fleet.RoleAgent, "n4", fleet.RoleAgent},
 		} {
-			if err := th.ask(try.as, b.addr(try.name), rpc.Target{Node: to[try.name], Role: try.role}); err == nil {
+			if err := th.ask(try.as, f.Address(try.name), rpc.Target{Node: to[try.name], Role: try.role}); err == nil {
 				t.Errorf("a call as %s to the %s identity of %s was not rejected", try.as, try.role, try.name)
 			}
 		}
-		if _, err := client.Open(t.Context(), cred, client.Options{Dial: b.host.DialContext, Timeout: 10 * time.Second}); err == nil {
+		if _, err := client.Open(t.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Timeout: 10 * time.Second}); err == nil {
 			t.Error("the revoked operator can still connect")
 		}
-		delete(b.hosts, "n1")
-		b.wait(2*time.Minute, "every host has a certificate that counts", func() bool {
-			for name := range b.hosts {
-				if n := b.nodes[name]; !n.self.Trust().Issuer(n.credentials.IssuedBy(), time.Now()) {
+		delete(f.Hosts, "n1")
+		f.Await(2*time.Minute, "every host has a certificate that counts", func() bool {
+			for name := range f.Hosts {
+				if n := f.Nodes[name]; !n.Self.Trust().Issuer(n.Credentials.IssuedBy(), time.Now()) {
 					return false
 				}
 			}
 			return true
 		})
-		b.mu.Lock()
-		b.childDuration = 0
-		b.mu.Unlock()
-		if id, err = b.send(c); err != nil {
+		f.SetRunTime(sim.RunTime)
+		if id, err = f.TrySend(c); err != nil {
 			t.Fatal(err)
 		}
-		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
+		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("the fleet without the stolen voter: %v", counts)
 		}
 	})
@@ -329,28 +326,28 @@ type impersonator struct {
 	held      map[string]*transport.Conn
 }
 
-func (b *simulation) thief(name string) *impersonator {
-	b.t.Helper()
-	dir, info, err := enrollment.OpenDir(b.data(name))
+func newImpersonator(f *sim.Fleet, name string) *impersonator {
+	f.T.Helper()
+	dir, info, err := enrollment.OpenDir(f.DataDir(name))
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	certs := map[string]tls.Certificate{}
 	for _, id := range []string{enrollment.Agent, enrollment.Quorum} {
 		loaded, err := dir.LoadIdentity(id)
 		if err != nil {
-			b.t.Fatal(err)
+			f.T.Fatal(err)
 		}
 		certs[id] = loaded.TLS()
 	}
-	h := b.net.Host("10.0.6.6")
-	l, err := h.Listen("tcp", simulationPort)
+	h := f.Net.Host("10.0.6.6")
+	l, err := h.Listen("tcp", sim.Port)
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	p, err := h.ListenPacket(simulationPort)
+	p, err := h.ListenPacket(sim.Port)
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
 	tr, err := transport.New(transport.Config{
 		Fleet: info.Fleet, Listener: l, Packet: p, Dial: h.DialContext, Logger: slog.New(slog.DiscardHandler),
@@ -358,9 +355,9 @@ func (b *simulation) thief(name string) *impersonator {
 		Quorum: func() *tls.Certificate { c := certs[enrollment.Quorum]; return &c },
 	})
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	b.t.Cleanup(func() { _ = tr.Close() }) // the error is irrelevant during cleanup
+	f.T.Cleanup(func() { _ = tr.Close() }) // the error is irrelevant during cleanup
 	return &impersonator{transport: tr, held: map[string]*transport.Conn{}}
 }
 
@@ -408,4 +405,55 @@ func (th *impersonator) ask(as fleet.Role, addr string, to rpc.Target) error {
 		return err
 	}
 	return nil
+}
+
+// TestRejoinAfterTwoMonths keeps hosts offline until their certificates expire. A running
+// agent renews automatically, a stopped one is renewed with the CLI, and both keep their node
+// IDs.
+func TestRejoinAfterTwoMonths(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 1, 2)
+		defer f.StopAll()
+		ids := map[string]fleet.NodeID{}
+		for _, name := range []string{"n2", "n3"} {
+			ids[name] = f.Nodes[name].ID()
+			f.Crash(name)
+		}
+		const off = 60 * 24 * time.Hour
+		for name := range f.Hosts {
+			f.SetSkew(name, off)
+		}
+		later := func() time.Time { return time.Now().Add(off) }
+
+		r, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: f.DataDir("n3"), Now: later, Dial: f.Hosts["n3"].DialContext})
+		if err != nil || r.Node != ids["n3"] || r.NodeName != "n3" {
+			t.Fatalf("rejoin: %+v, %v", r, err)
+		}
+		for _, name := range []string{"n2", "n3"} {
+			f.Start(name)
+			f.AwaitReady(name)
+			if id := f.Nodes[name].ID(); id != ids[name] {
+				t.Errorf("%s is %s now, it was %s", name, id, ids[name])
+			}
+			leaf := f.Nodes[name].Self.AgentCert().Leaf
+			if left := leaf.NotAfter.Sub(later()); left < 29*24*time.Hour {
+				t.Errorf("%s has a certificate for another %s", name, left)
+			}
+		}
+		// Try a host that never enrolled, and one that uses another host's key.
+		f.Crash("n3")
+		stranger, err := identity.GenerateKey()
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir, info, err := enrollment.OpenDir(f.DataDir("n3"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _, err = (&enrollment.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: f.Hosts["n3"].DialContext}).Ask(t.Context(), []string{f.Address("n1")})
+		if fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error(), "is not enrolled in this fleet") {
+			t.Errorf("rejoin of an unknown host: %v", err)
+		}
+	})
 }

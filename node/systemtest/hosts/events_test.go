@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"context"
@@ -12,35 +12,23 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
-
-// pastEvents lists events, oldest first.
-func (b *simulation) pastEvents(req fleet.ListEventsRequest) (all []fleet.Event) {
-	b.t.Helper()
-	c := b.client()
-	defer c.Close()
-	testcheck.NoError(b.t, c.Events(b.t.Context(), req, func(batch *client.EventBatch) error {
-		all = append(all, batch.Events...)
-		return nil
-	}))
-	slices.Reverse(all)
-	return all
-}
 
 func TestLostHostsAndWarnings(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
 		time.Sleep(20 * time.Second)
-		b.advanceClocks(11 * time.Minute) // the hosts are no longer new
-		now := b.clock(operators)
+		f.AdvanceClocks(11 * time.Minute) // the hosts are no longer new
+		now := f.Clock(sim.Operator)
 		since := now()
 		expect := func(wait time.Duration, want ...string) (events []fleet.Event) {
 			t.Helper()
 			time.Sleep(wait)
-			events = b.pastEvents(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"host", "warning"}})
+			events = f.Events(fleet.ListEventsRequest{Since: fleet.InstantOf(since.UnixNano()), On: []string{"host", "warning"}})
 			var got []string
 			for _, e := range events {
 				if e.Text("code") == "VotersUnreachable" { // it depends on which voters a host tries
@@ -54,44 +42,44 @@ func TestLostHostsAndWarnings(t *testing.T) {
 			since = now()
 			return events
 		}
-		applied := b.nodes[b.leader()].voter.Load().Store().Audit().Seq
+		applied := f.Nodes[f.Leader()].Voter().Store().Audit().Seq
 
 		// Neither a new leader nor a restart of all voters may report a host as lost.
-		old := b.leader()
-		b.crash(old)
-		b.awaitLeader(old)
-		b.start(old)
+		old := f.Leader()
+		f.Crash(old)
+		f.AwaitLeaderOtherThan(old)
+		f.Start(old)
 		expect(100 * time.Second)
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.crash(name)
+			f.Crash(name)
 		}
 		time.Sleep(time.Minute)
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.start(name)
+			f.Start(name)
 		}
 		expect(2 * time.Minute)
-		if seq := b.nodes[b.leader()].voter.Load().Store().Audit().Seq; seq != applied {
+		if seq := f.Nodes[f.Leader()].Voter().Store().Audit().Seq; seq != applied {
 			t.Errorf("the trail grew from %d to %d lines", applied, seq)
 		}
 
-		b.crash("n4")
-		b.crash("n5")
+		f.Crash("n4")
+		f.Crash("n5")
 		if lost := expect(2*time.Minute, "Lost n4", "Lost n5"); lost[0].Time != lost[1].Time || !lost[0].Failure() {
 			t.Errorf("not one batch of failures: %+v", lost)
 		}
-		b.start("n4")
+		f.Start("n4")
 		expect(time.Minute+time.Second, "Back n4")
 
 		// After the leader crashes, its successor reports only the old leader as lost, and does not
 		// report n5 again.
-		old = b.leader()
-		b.crash(old)
+		old = f.Leader()
+		f.Crash(old)
 		for _, e := range expect(3*time.Minute, "Lost "+old, "Raised NoSpareVoter", "Raised VoterUnreachable "+old) {
 			if e.Failure() != (e.Text("status") == "Lost") {
 				t.Errorf("failure is %t for %q", e.Failure(), e.Summary())
 			}
 		}
-		b.start(old)
+		f.Start(old)
 		expect(9*time.Minute, "Back "+old, "Cleared NoSpareVoter", "Cleared VoterUnreachable")
 	})
 }
@@ -100,11 +88,11 @@ func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
 		time.Sleep(time.Minute)
 		since := fleet.InstantOf(time.Now().UnixNano())
-		watcher, sender := b.client(), b.client()
+		watcher, sender := f.Client(), f.Client()
 		defer watcher.Close()
 		defer sender.Close()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -121,14 +109,14 @@ func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 			}
 		})
 		time.Sleep(time.Second)
-		for _, fault := range leaderFaults()[:2] {
-			for name, n := range b.running() {
+		for _, fault := range sim.LeaderFaults()[:2] {
+			for name, n := range f.Running() {
 				if n.ID() == watcher.Node() {
-					id := b.mustSend(sender)
-					mend := fault.disturb(b, name)
+					id := f.Send(sender)
+					mend := fault.Disturb(f, name)
 					time.Sleep(40 * time.Second)
 					mend()
-					b.await(id)
+					f.AwaitCommand(id)
 					break
 				}
 			}
@@ -136,7 +124,7 @@ func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 		time.Sleep(time.Minute)
 		cancel()
 		watching.Wait()
-		for _, e := range b.pastEvents(fleet.ListEventsRequest{Since: since}) {
+		for _, e := range f.Events(fleet.ListEventsRequest{Since: since}) {
 			want = append(want, e.ID)
 		}
 		slices.Sort(got)

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"testing"
@@ -9,21 +9,22 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 )
 
 // makeEligible adds one host to an odd number of voters, so that it stores the log without a vote.
-func (b *simulation) makeEligible(c *client.Client, name string) {
-	b.t.Helper()
+func makeEligible(f *sim.Fleet, c *client.Client, name string) {
+	f.T.Helper()
 	const newIssuer = false
-	candidates := [][]byte{b.candidate(c, name, newIssuer)}
-	b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), candidates, b.keyOf)))
+	candidates := [][]byte{f.Candidate(c, name, newIssuer)}
+	f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), candidates, f.AgentKey)))
 }
 
 // replicates reports whether a host has applied all that the voter n1 has.
-func (b *simulation) replicates(name string) bool {
-	m := b.nodes[name].raftMember()
-	return m != nil && m.FSM.Applied() >= b.nodes["n1"].raftMember().FSM.Applied()
+func replicates(f *sim.Fleet, name string) bool {
+	m := f.Nodes[name].RaftMember()
+	return m != nil && m.FSM.Applied() >= f.Nodes["n1"].RaftMember().FSM.Applied()
 }
 
 // A thief copies the disk of a quorum member. The host leaves the quorum, and later becomes eligible
@@ -34,35 +35,35 @@ func TestFormerQuorumKeyOfAnEligibleHost(t *testing.T) {
 	for name, levelAtFirst := range map[string]uint32{"added by this release": entry.MaxLevel, "added by 0.5.0": entry.TrustLevel - 1} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newSimulationWith(t, 1, 1, simulationOptions{levels: map[string]uint32{"n1": levelAtFirst}})
-				defer b.stopAll()
-				c := b.client()
+				f := sim.NewWith(t, 1, 1, sim.Options{Levels: map[string]uint32{"n1": levelAtFirst}})
+				defer f.StopAll()
+				c := f.Client()
 				defer c.Close()
 
-				b.makeEligible(c, "n2")
-				thief := b.thief("n2")
-				callVoter := func() error { return thief.ask(fleet.RoleQuorum, b.addr("n1"), rpc.QuorumHost(b.id("n1"))) }
+				makeEligible(f, c, "n2")
+				thief := newImpersonator(f, "n2")
+				callVoter := func() error { return thief.ask(fleet.RoleQuorum, f.Address("n1"), rpc.QuorumHost(f.ID("n1"))) }
 				if err := callVoter(); err != nil {
 					t.Fatalf("the key does not work while it is current: %v", err)
 				}
 
-				b.wait(time.Minute, "n2 knows that it was added", b.nodes["n2"].raftMember().AddedToRaft)
-				b.mustChange(c, &fleet.ChangeQuorumRequest{Remove: []fleet.NodeID{b.id("n2")}})
-				b.wait(time.Minute, "n2 has deleted its key", func() bool { return b.nodes["n2"].LocalStatus().Role == fleet.RoleNameAgent })
-				b.makeEligible(c, "n2")
+				f.Await(time.Minute, "n2 knows that it was added", f.Nodes["n2"].RaftMember().AddedToRaft)
+				f.ChangeQuorum(c, &fleet.ChangeQuorumRequest{Remove: []fleet.NodeID{f.ID("n2")}})
+				f.Await(time.Minute, "n2 has deleted its key", func() bool { return f.Nodes["n2"].LocalStatus().Role == fleet.RoleNameAgent })
+				makeEligible(f, c, "n2")
 
 				if levelAtFirst < entry.MaxLevel {
-					b.crash("n1")
-					delete(b.levels, "n1")
-					b.start("n1")
-					b.wait(time.Minute, "the level rises", func() bool { return b.nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel })
+					f.Crash("n1")
+					delete(f.Levels, "n1")
+					f.Start("n1")
+					f.Await(time.Minute, "the level rises", func() bool { return f.Nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel })
 				}
 
 				if err := callVoter(); err == nil {
 					t.Error("the voter answered a call with the former key, want it refused")
 				}
-				b.labelWeb(c, "n2")
-				b.wait(time.Minute, "n2 replicates the log with its new key", func() bool { return b.replicates("n2") })
+				f.LabelAsWeb(c, "n2")
+				f.Await(time.Minute, "n2 replicates the log with its new key", func() bool { return replicates(f, "n2") })
 			})
 		})
 	}

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"fmt"
@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -19,11 +20,11 @@ import (
 func TestJoinAFullFleet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		voter, dial := b.nodes["n1"], b.hosts["n2"].DialContext
-		store := voter.voter.Load().Store()
-		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.SizeLevel })
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		voter, dial := f.Nodes["n1"], f.Hosts["n2"].DialContext
+		store := voter.Voter().Store()
+		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.SizeLevel })
 		warns := func() bool {
 			return slices.ContainsFunc(voter.LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "FleetSize" })
 		}
@@ -34,15 +35,15 @@ func TestJoinAFullFleet(t *testing.T) {
 		testcheck.NoError(t, err)
 		key, root := code.Key().Public(), store.Fleet().Root
 		var made ssm.CreateActivationResult
-		b.mustCall(b.client(), "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 2, PublicKey: key[:]}, &made)
-		token := identity.JoinToken{Root: fleet.Sum(root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")}}
+		f.CallWith(f.Client(), "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 2, PublicKey: key[:]}, &made)
+		token := identity.JoinToken{Root: fleet.Sum(root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")}}
 		join := func(name string) error {
 			_, err := enrollment.Join(t.Context(), enrollment.JoinOptions{
-				DataDir: b.data(name), Token: token, NodeName: name, Advertise: b.addr("n2"), Now: time.Now, Dial: dial,
+				DataDir: f.DataDir(name), Token: token, NodeName: name, Advertise: f.Address("n2"), Now: time.Now, Dial: dial,
 			})
 			return err
 		}
-		b.crash("n2")
+		f.Crash("n2")
 
 		txn := store.Write()
 		for i := txn.NodeCount(); i < fleet.MaxHosts-1; i++ {
@@ -59,7 +60,7 @@ func TestJoinAFullFleet(t *testing.T) {
 		if took := time.Since(began); took > time.Second || !strings.Contains(fleet.HintOf(err), "fleet node rm") {
 			t.Errorf("refused after %s of virtual time with the hint %q; want no retry, and a remedy", took, fleet.HintOf(err))
 		}
-		rejoined, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: b.data("n2"), Dial: dial})
+		rejoined, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: f.DataDir("n2"), Dial: dial})
 		if err != nil || !rejoined.Renewed {
 			t.Errorf("rejoin: %+v, %v", rejoined, err)
 		}

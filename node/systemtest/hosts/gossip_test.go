@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"bytes"
@@ -25,30 +25,31 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
 
 // forger is an attacker with a stolen gossip key, who can encrypt packets as members do.
 type forger struct {
-	b      *simulation
+	b      *sim.Fleet
 	socket net.PacketConn
 	key    []byte
 	label  []byte
 }
 
-func (b *simulation) forger(host *memnet.Host, stolenFrom string) *forger {
-	b.t.Helper()
+func newForger(f *sim.Fleet, host *memnet.Host, stolenFrom string) *forger {
+	f.T.Helper()
 	p, err := host.ListenPacket(0)
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	n := b.nodes[stolenFrom]
-	keys, err := n.self.Dir().GossipKeys()
+	n := f.Nodes[stolenFrom]
+	keys, err := n.Self.Dir().GossipKeys()
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	return &forger{b: b, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.self.Fleet()) + "/")}
+	return &forger{b: f, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.Self.Fleet()) + "/")}
 }
 
 // memberlist's message types and fields.
@@ -75,28 +76,28 @@ type (
 )
 
 func (f *forger) say(kind byte, message any, to *memnet.Host) {
-	f.b.t.Helper()
+	f.b.T.Helper()
 	plain := bytes.NewBuffer([]byte{kind})
 	if err := codec.NewEncoder(plain, &codec.MsgpackHandle{}).Encode(message); err != nil {
-		f.b.t.Fatal(err)
+		f.b.T.Fatal(err)
 	}
 	aead, err := chacha20poly1305.NewX(f.key)
 	if err != nil {
-		f.b.t.Fatal(err)
+		f.b.T.Fatal(err)
 	}
 	nonce := make([]byte, aead.NonceSize())
 	if _, err := rand.Read(nonce); err != nil {
-		f.b.t.Fatal(err)
+		f.b.T.Fatal(err)
 	}
 	packet := append([]byte{1}, nonce...)
 	packet = aead.Seal(packet, nonce, plain.Bytes(), f.label)
-	if _, err := f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: simulationPort}); err != nil {
-		f.b.t.Fatal(err)
+	if _, err := f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: sim.Port}); err != nil {
+		f.b.T.Fatal(err)
 	}
 }
 
 // ringOf returns how many gossip members a node considers alive, and how many it knows.
-func ringOf(n *Node) (alive, known int) {
+func ringOf(n *sim.Node) (alive, known int) {
 	ring := n.Ring()
 	if ring == nil {
 		return 0, 0
@@ -112,24 +113,24 @@ func ringOf(n *Node) (alive, known int) {
 
 // awaitGossip waits until every member list includes every running host, and returns how long
 // that took.
-func (b *simulation) awaitGossip(within time.Duration) time.Duration {
-	b.t.Helper()
+func awaitGossip(f *sim.Fleet, within time.Duration) time.Duration {
+	f.T.Helper()
 	start := time.Now()
 	for {
 		all := true
-		for _, n := range b.nodes {
+		for _, n := range f.Nodes {
 			alive, _ := ringOf(n)
-			all = all && alive == len(b.nodes)
+			all = all && alive == len(f.Nodes)
 		}
 		if all {
 			return time.Since(start)
 		}
 		if time.Since(start) > within {
-			for name, n := range b.nodes {
+			for name, n := range f.Nodes {
 				alive, known := ringOf(n)
-				b.t.Logf("%s sees %d alive of %d", name, alive, known)
+				f.T.Logf("%s sees %d alive of %d", name, alive, known)
 			}
-			b.t.Fatalf("gossip has not converged after %s", within)
+			f.T.Fatalf("gossip has not converged after %s", within)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -143,21 +144,21 @@ func TestForgedGossip(t *testing.T) {
 	t.Parallel()
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 3)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
-		c := b.client()
+		b := sim.New(t, 3, 3)
+		defer b.StopAll()
+		awaitGossip(b, 2*time.Minute)
+		c := b.Client()
 		defer c.Close()
 
-		evil := b.net.Host("10.0.6.6")
-		f := b.forger(evil, "n6")
+		evil := b.Net.Host("10.0.6.6")
+		f := newForger(b, evil, "n6")
 		var hosts []*memnet.Host
 		records := map[string][]byte{}
 		var ids []fleet.NodeID
-		for name, h := range b.hosts {
+		for name, h := range b.Hosts {
 			hosts = append(hosts, h)
-			ids = append(ids, b.nodes[name].ID())
-			records[string(b.nodes[name].ID())] = b.nodes[name].credentials.Record()
+			ids = append(ids, b.Nodes[name].ID())
+			records[string(b.Nodes[name].ID())] = b.Nodes[name].Credentials.Record()
 		}
 		// Use the real issuing key's ID, so that each record costs a signature verification.
 		template := bytes.Clone(records[string(ids[0])])
@@ -177,7 +178,7 @@ func TestForgedGossip(t *testing.T) {
 				case 2:
 					f.say(suspectMsg, accuse{1 << 31, who, string(ids[j])}, h)
 				case 3:
-					f.say(aliveMsg, claimAlive{1 << 30, who, evil.Addr().AsSlice(), simulationPort, records[who], []uint8{1, 5, 5, 1, 1, 1}}, h)
+					f.say(aliveMsg, claimAlive{1 << 30, who, evil.Addr().AsSlice(), sim.Port, records[who], []uint8{1, 5, 5, 1, 1, 1}}, h)
 				default:
 					ghost := fmt.Sprintf("mi-%017x", sent)
 					raw := bytes.Clone(template)
@@ -189,43 +190,43 @@ func TestForgedGossip(t *testing.T) {
 					addr := h.Addr().As16()
 					copy(raw[15:31], addr[:])
 					sent++
-					f.say(aliveMsg, claimAlive{1, ghost, h.Addr().AsSlice(), simulationPort, raw, []uint8{1, 5, 5, 1, 1, 1}}, h)
+					f.say(aliveMsg, claimAlive{1, ghost, h.Addr().AsSlice(), sim.Port, raw, []uint8{1, 5, 5, 1, 1, 1}}, h)
 				}
 			}
 			if i%(5*each) == each {
-				id := b.mustSend(c)
+				id := b.Send(c)
 				commands = append(commands, id)
 			}
 			if i%each == 0 {
-				for name, n := range b.nodes {
-					if _, known := ringOf(n); known > len(b.hosts) {
-						t.Errorf("%s knows %d members of %d", name, known, len(b.hosts))
+				for name, n := range b.Nodes {
+					if _, known := ringOf(n); known > len(b.Hosts) {
+						t.Errorf("%s knows %d members of %d", name, known, len(b.Hosts))
 					}
 				}
 			}
 			time.Sleep(time.Second / each)
 		}
 		flood := time.Since(began)
-		took := b.awaitGossip(time.Minute)
+		took := awaitGossip(b, time.Minute)
 		for _, id := range commands {
-			if counts := b.checkInvariants(id); counts[fleet.Success] != len(b.hosts) {
+			if counts := b.CheckInvariants(id); counts[fleet.Success] != len(b.Hosts) {
 				t.Errorf("%s during the flood: %v", id, counts)
 			}
 		}
-		st := b.nodes["n1"].Ring().Stats()
-		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v", flood, sent, len(commands), len(b.hosts), took, st)
+		st := b.Nodes["n1"].Ring().Stats()
+		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v", flood, sent, len(commands), len(b.Hosts), took, st)
 		if len(commands) < 4 || st.PacketsOver == 0 || st.ClaimsRefused == 0 || st.RecordsRefused == 0 {
 			t.Errorf("the flood had no effect: %d commands, %+v", len(commands), st)
 		}
 	})
 }
 
-// keysOf are the gossip keys that a host uses.
-func (b *simulation) keysOf(name string) [][]byte {
-	b.t.Helper()
-	keys, err := b.nodes[name].ringKeys.Load()
+// gossipKeysOf are the gossip keys that a host uses.
+func gossipKeysOf(f *sim.Fleet, name string) [][]byte {
+	f.T.Helper()
+	keys, err := f.Nodes[name].GossipKeys.Load()
 	if err != nil {
-		b.t.Error(err)
+		f.T.Error(err)
 	}
 	return keys
 }
@@ -237,29 +238,29 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 3)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
-		c := b.client()
+		b := sim.New(t, 3, 3)
+		defer b.StopAll()
+		awaitGossip(b, 2*time.Minute)
+		c := b.Client()
 		defer c.Close()
-		f := b.forger(b.net.Host("10.0.6.6"), "n5")
-		gone, was := b.nodes["n5"].ID(), b.keysOf("n1")
-		b.crash("n6") // offline during the rotation
+		f := newForger(b, b.Net.Host("10.0.6.6"), "n5")
+		gone, was := b.Nodes["n5"].ID(), gossipKeysOf(b, "n1")
+		b.Crash("n6") // offline during the rotation
 		time.Sleep(2 * time.Minute)
 
-		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
+		b.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
 		began := time.Now()
-		out := b.nodes["n5"]
-		delete(b.nodes, "n5")
-		delete(b.hosts, "n5")
-		b.awaitGossip(2 * time.Minute)
+		out := b.Nodes["n5"]
+		delete(b.Nodes, "n5")
+		delete(b.Hosts, "n5")
+		awaitGossip(b, 2*time.Minute)
 		suspected := 0
 		settled := func() bool {
-			for name, n := range b.nodes {
-				if alive, _ := ringOf(n); alive < len(b.nodes) {
+			for name, n := range b.Nodes {
+				if alive, _ := ringOf(n); alive < len(b.Nodes) {
 					suspected++
 				}
-				keys := b.keysOf(name)
+				keys := gossipKeysOf(b, name)
 				if len(keys) != 1 || bytes.Equal(keys[0], was[0]) {
 					return false
 				}
@@ -276,13 +277,13 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		if suspected > 0 {
 			t.Errorf("members were suspected %d times during the rotation", suspected)
 		}
-		if keys, err := out.ringKeys.Load(); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], was[0]) {
+		if keys, err := out.GossipKeys.Load(); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], was[0]) {
 			t.Error("the removed host has the new key")
 		}
-		for name, n := range b.nodes {
+		for name, n := range b.Nodes {
 			before := n.Ring().Stats().PacketsRefused
 			for range 10 {
-				f.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, b.hosts[name])
+				f.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, b.Hosts[name])
 			}
 			time.Sleep(time.Second)
 			// The count may be higher, because the removed host is still sending.
@@ -291,14 +292,14 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 			}
 		}
 
-		b.start("n6")
-		b.ready("n6")
-		took := b.awaitGossip(time.Minute)
-		if !bytes.Equal(b.keysOf("n6")[0], b.keysOf("n1")[0]) {
+		b.Start("n6")
+		b.AwaitReady("n6")
+		took := awaitGossip(b, time.Minute)
+		if !bytes.Equal(gossipKeysOf(b, "n6")[0], gossipKeysOf(b, "n1")[0]) {
 			t.Error("the host that was offline has a different key")
 		}
 		t.Logf("the host that was offline rejoined gossip %s after it was ready", took)
-		out.life.End(lifecycle.ErrStopped)
+		out.Lifecycle.End(lifecycle.ErrStopped)
 		<-out.Done()
 	})
 }
@@ -308,39 +309,39 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 func TestFalseGossipKeys(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
-		n := b.nodes["n4"]
-		n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
-		if bytes.Equal(b.keysOf("n4")[0], b.keysOf("n1")[0]) {
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
+		n := f.Nodes["n4"]
+		n.GossipKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
+		if bytes.Equal(gossipKeysOf(f, "n4")[0], gossipKeysOf(f, "n1")[0]) {
 			t.Fatal("the wrong key was not installed")
 		}
 		began := time.Now()
-		for !bytes.Equal(b.keysOf("n4")[0], b.keysOf("n1")[0]) {
+		for !bytes.Equal(gossipKeysOf(f, "n4")[0], gossipKeysOf(f, "n1")[0]) {
 			if time.Since(began) > 3*time.Minute {
 				t.Fatal("the false key is still held after three minutes")
 			}
 			time.Sleep(time.Second)
 		}
 		t.Logf("the true key is back after %s", time.Since(began))
-		b.awaitGossip(time.Minute)
+		awaitGossip(f, time.Minute)
 
 		// If all hosts get the same wrong key, none sees a decryption failure. The attacker could keep
 		// reading gossip unless the committed keys are restored.
-		committed := b.nodes["n1"].voter.Load().Store().GossipKeys().Raw()[0]
-		for _, n := range b.nodes {
-			n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
+		committed := f.Nodes["n1"].Voter().Store().GossipKeys().Raw()[0]
+		for _, n := range f.Nodes {
+			n.GossipKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		}
-		b.wait(3*time.Minute, "all have the true key", func() bool {
-			for name := range b.nodes {
-				if !bytes.Equal(b.keysOf(name)[0], committed) {
+		f.Await(3*time.Minute, "all have the true key", func() bool {
+			for name := range f.Nodes {
+				if !bytes.Equal(gossipKeysOf(f, name)[0], committed) {
 					return false
 				}
 			}
 			return true
 		})
-		b.awaitGossip(time.Minute)
+		awaitGossip(f, time.Minute)
 	})
 }
 
@@ -355,20 +356,20 @@ func TestFlappingHost(t *testing.T) {
 		if os.Getenv("FLEET_SCALE") != "" {
 			minutes, hosts = 30*time.Minute, 17
 		}
-		b := newSimulation(t, 3, hosts)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
+		f := sim.New(t, 3, hosts)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
 		time.Sleep(2 * time.Minute)
-		before := b.net.Stats()
+		before := f.Net.Stats()
 		time.Sleep(minutes)
-		calm := b.net.Stats()
-		c := b.client()
+		calm := f.Net.Stats()
+		c := f.Client()
 		defer c.Close()
-		leader := b.nodes[b.awaitLeader("")]
-		id := b.nodes["n4"].ID()
-		entries, flips, lost := leader.raftMember().FSM.Applied(), 0, 0
+		leader := f.Nodes[f.AwaitLeader()]
+		id := f.Nodes["n4"].ID()
+		entries, flips, lost := leader.RaftMember().FSM.Applied(), 0, 0
 		state := func() string {
-			for _, m := range b.nodes["n1"].Ring().Members() {
+			for _, m := range f.Nodes["n1"].Ring().Members() {
 				if m.Node == id {
 					return m.State.String()
 				}
@@ -379,7 +380,7 @@ func TestFlappingHost(t *testing.T) {
 		var sent fleet.CommandID
 		began := time.Now()
 		for time.Since(began) < minutes {
-			b.crash("n4")
+			f.Crash("n4")
 			for range 30 {
 				time.Sleep(100 * time.Millisecond)
 				if now := state(); now != was {
@@ -387,7 +388,7 @@ func TestFlappingHost(t *testing.T) {
 					flips++
 				}
 			}
-			b.start("n4")
+			f.Start("n4")
 			for range 30 {
 				time.Sleep(100 * time.Millisecond)
 				if now := state(); now != was {
@@ -395,7 +396,7 @@ func TestFlappingHost(t *testing.T) {
 					flips++
 				}
 			}
-			for name, n := range b.nodes {
+			for name, n := range f.Nodes {
 				if alive, _ := ringOf(n); name != "n4" && alive < 3 {
 					lost++
 				}
@@ -404,25 +405,25 @@ func TestFlappingHost(t *testing.T) {
 				// Allow for the leader's routine entries: the voters' marks each minute, and the feature level
 				// once. The host has restarted twenty times by now.
 				own := uint64(time.Since(began)/crosscheck.MarkEvery) + 2
-				if grown := leader.raftMember().FSM.Applied() - entries; grown > own {
+				if grown := leader.RaftMember().FSM.Applied() - entries; grown > own {
 					t.Errorf("the log grew by %d entries, %d are the leader's own", grown, own)
 				}
 				var status fleet.GetStatusResult
-				b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
+				f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 				if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnUnstable && strings.Contains(w.Message, "n4") }) {
 					t.Errorf("no warning that the host is unstable: %+v", status.Warnings)
 				}
 				var err error
-				if sent, err = b.send(c); err != nil {
+				if sent, err = f.TrySend(c); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		t.Logf("n1 saw %d state changes in %s; other members were missing in %d samples", flips, minutes, lost)
-		busy := b.net.Stats()
+		busy := f.Net.Stats()
 		more := func(before, calm, busy int) float64 { return 100 * (float64(busy-calm)/float64(calm-before) - 1) }
 		packets, size := more(before.Packets, calm.Packets, busy.Packets), more(before.PacketBytes, calm.PacketBytes, busy.PacketBytes)
-		t.Logf("a ring of %d sent %+.1f %% packets of gossip, %+.1f %% bytes", len(b.hosts), packets, size)
+		t.Logf("a ring of %d sent %+.1f %% packets of gossip, %+.1f %% bytes", len(f.Hosts), packets, size)
 		if packets > 5 || size > 5 {
 			t.Errorf("%+.1f %% packets of gossip and %+.1f %% bytes for one host, want 5 %% at most", packets, size)
 		}
@@ -433,11 +434,11 @@ func TestFlappingHost(t *testing.T) {
 			t.Errorf("other members were suspected %d times", lost)
 		}
 		// The command ran at most once on each host, and is Interrupted where the agent crashed.
-		counts := b.checkInvariants(sent)
-		if counts[fleet.Success]+counts[fleet.Interrupted] != len(b.hosts) || counts[fleet.Success] < 3 {
+		counts := f.CheckInvariants(sent)
+		if counts[fleet.Success]+counts[fleet.Interrupted] != len(f.Hosts) || counts[fleet.Success] < 3 {
 			t.Errorf("the command: %v", counts)
 		}
-		t.Logf("the host is in the ring %s after its last start", b.awaitGossip(11*time.Minute))
+		t.Logf("the host is in the ring %s after its last start", awaitGossip(f, 11*time.Minute))
 	})
 }
 
@@ -446,32 +447,32 @@ func TestFlappingHost(t *testing.T) {
 func TestGossipKeyFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
-		b.crash("n4")
-		if err := os.WriteFile(filepath.Join(b.data("n4"), "gossip.keys"), nil, 0o600); err != nil {
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
+		f.Crash("n4")
+		if err := os.WriteFile(filepath.Join(f.DataDir("n4"), "gossip.keys"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n4")
-		b.ready("n4")
-		b.awaitGossip(time.Minute)
+		f.Start("n4")
+		f.AwaitReady("n4")
+		awaitGossip(f, time.Minute)
 
 		// A full disk: the file cannot be replaced.
-		full := filepath.Join(b.data("n5"), "gossip.keys")
+		full := filepath.Join(f.DataDir("n5"), "gossip.keys")
 		if err := errors.Join(os.Remove(full), os.MkdirAll(filepath.Join(full, "x"), 0o700)); err != nil {
 			t.Fatal(err)
 		}
-		was := b.keysOf("n1")[0]
-		c := b.client()
+		was := gossipKeysOf(f, "n1")[0]
+		c := f.Client()
 		defer c.Close()
-		b.mustCall(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
-		for began := time.Now(); bytes.Equal(b.keysOf("n5")[0], was); time.Sleep(time.Second) {
+		f.CallWith(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
+		for began := time.Now(); bytes.Equal(gossipKeysOf(f, "n5")[0], was); time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
 				t.Fatal("a host with a full disk has the old gossip key after five minutes")
 			}
 		}
-		b.awaitGossip(time.Minute)
+		awaitGossip(f, time.Minute)
 	})
 }
 
@@ -481,37 +482,37 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 3)
-		defer b.stopAll()
-		b.awaitGossip(2 * time.Minute)
-		was := b.keysOf("n1")[0]
-		b.net.Isolate(b.hosts["n1"])
-		b.awaitLeader("n1")
-		b.wait(time.Minute, "a rotation begins", func() bool {
-			n := b.nodes[b.awaitLeader("n1")]
-			m := n.voter.Load()
+		f := sim.New(t, 3, 3)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
+		was := gossipKeysOf(f, "n1")[0]
+		f.Net.Isolate(f.Hosts["n1"])
+		f.AwaitLeaderOtherThan("n1")
+		f.Await(time.Minute, "a rotation begins", func() bool {
+			n := f.Nodes[f.AwaitLeaderOtherThan("n1")]
+			m := n.Voter()
 			key := bytes.Repeat([]byte{7}, entry.GossipKeySize)
 			_, err := m.Control.Propose(t.Context(), &entry.GossipKey{
 				Stamp: time.Now().UnixNano(), Step: entry.GossipKeyMade, Version: m.Store().GossipKeys().Version, Key: key,
 			})
 			return err == nil
 		})
-		b.wait(30*time.Minute, "the old key is dropped", func() bool {
-			keys := b.keysOf("n4")
+		f.Await(30*time.Minute, "the old key is dropped", func() bool {
+			keys := gossipKeysOf(f, "n4")
 			return len(keys) == 1 && !bytes.Equal(keys[0], was)
 		})
-		b.crash("n2")
-		b.crash("n3")
-		b.crash("n1")
-		b.net.HealAll()
-		if _, err := b.recover("n1", false); err != nil {
+		f.Crash("n2")
+		f.Crash("n3")
+		f.Crash("n1")
+		f.Net.HealAll()
+		if _, err := f.TryRecover("n1", false); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n1")
-		b.wait(time.Minute, "the survivor decides alone", b.votes("n1"))
-		b.wait(5*time.Minute, "the hosts have its keys", func() bool {
-			return slices.EqualFunc(b.keysOf("n4"), b.keysOf("n1"), bytes.Equal) && slices.EqualFunc(b.keysOf("n5"), b.keysOf("n1"), bytes.Equal)
+		f.Start("n1")
+		f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n1"))
+		f.Await(5*time.Minute, "the hosts have its keys", func() bool {
+			return slices.EqualFunc(gossipKeysOf(f, "n4"), gossipKeysOf(f, "n1"), bytes.Equal) && slices.EqualFunc(gossipKeysOf(f, "n5"), gossipKeysOf(f, "n1"), bytes.Equal)
 		})
-		b.awaitGossip(time.Minute)
+		awaitGossip(f, time.Minute)
 	})
 }

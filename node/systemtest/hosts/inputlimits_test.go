@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 )
 
@@ -21,11 +22,11 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		agent := b.nodes["n2"]
+		agent := f.Nodes["n2"]
 		huge := strings.Repeat("x", 64<<10)
 		many := func(n int) []ssm.Tag {
 			var tags []ssm.Tag
@@ -40,8 +41,8 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		}
 		key := code.Key().Public()
 		var made ssm.CreateActivationResult
-		b.mustCall(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
-		m := b.nodes["n1"].voter.Load()
+		f.CallWith(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
+		m := f.Nodes["n1"].Voter()
 		before := m.Store().Audit().Seq
 		tag := func(tags ...ssm.Tag) any {
 			return ssm.AddTagsToResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(agent.ID()), Tags: tags}
@@ -71,20 +72,20 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 
 		// Hosts supply text too: a name when they join, and fields in heartbeats.
 		token := identity.JoinToken{
-			Root: fleet.Sum(agent.self.Info().RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
+			Root: fleet.Sum(agent.Self.Info().RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")},
 		}
 		if _, err := enrollment.Join(t.Context(), enrollment.JoinOptions{
-			DataDir: b.data("n3"), Token: token, NodeName: huge, Advertise: "10.0.0.3:7790", Now: b.nodes["n1"].cfg.Now,
-			Dial: b.net.Host("10.0.0.3").DialContext,
+			DataDir: f.DataDir("n3"), Token: token, NodeName: huge, Advertise: "10.0.0.3:7790", Now: f.Nodes["n1"].Config.Now,
+			Dial: f.Net.Host("10.0.0.3").DialContext,
 		}); err == nil {
 			t.Error("a host joined with a name of 64 KiB")
 		}
-		to := rpc.QuorumHost(b.nodes["n1"].ID())
+		to := rpc.QuorumHost(f.Nodes["n1"].ID())
 		for what, req := range map[string]*rpc.HeartbeatRequest{
 			"a version of 64 KiB": {Version: huge}, "a boot of 64 KiB": {Boot: huge}, "a warning of 2 KiB": {Warnings: []string{huge[:2<<10]}},
 			"100 warnings": {Warnings: make([]string, 100)},
 		} {
-			_, err := rpc.MethodHeartbeat.Call(t.Context(), agent.rpc, to, req)
+			_, err := rpc.MethodHeartbeat.Call(t.Context(), agent.RPC(), to, req)
 			if kind := fleet.KindOf(err); kind != fleet.Invalid && kind != fleet.TooLarge {
 				t.Errorf("%s: %v", what, err)
 			}

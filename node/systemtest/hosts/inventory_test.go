@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"context"
@@ -10,8 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 )
 
@@ -75,14 +77,14 @@ func TestInventoryComesToVoters(t *testing.T) {
 			}
 		}
 		rack("B12")
-		b := newSimulationWith(t, 1, 1, simulationOptions{config: func(name string, cfg *Config) {
+		f := sim.NewWith(t, 1, 1, sim.Options{Configure: func(name string, cfg *node.Config) {
 			if name == "n1" {
-				cfg.index = kept
+				cfg.Simulation.InventoryIndex = kept
 			} else {
 				cfg.Inventory = folder
 			}
 		}})
-		host := b.nodes["n2"]
+		host := f.Nodes["n2"]
 		wants := func(name string, within time.Duration) {
 			t.Helper()
 			time.Sleep(within)
@@ -93,12 +95,12 @@ func TestInventoryComesToVoters(t *testing.T) {
 		}
 		wants("B12", 5*time.Second)
 		rack("C3")
-		if _, err := quorumPart[*inventory.Puller](b.nodes["n1"].voter.Load()).Pull(t.Context(), host.ID(), true); err != nil {
+		if _, err := sim.QuorumPart[*inventory.Puller](f.Nodes["n1"].Voter()).Pull(t.Context(), host.ID(), true); err != nil {
 			t.Fatal(err)
 		}
 		wants("C3", 0)
 		rack("D14")
 		wants("D14", 10*time.Second) // the host detects the change without a collection request
-		b.stopAll()
+		f.StopAll()
 	})
 }

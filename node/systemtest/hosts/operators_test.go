@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"errors"
@@ -15,35 +15,36 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 )
 
 // machine is an operator's machine, with the newest trust.json that it has seen.
 type machine struct {
-	b     *simulation
+	b     *sim.Fleet
 	trust []byte
 	floor identity.TrustFloor // of its credential
 }
 
 // open connects to one host.
 func (m *machine) open(name string) (*client.Client, error) {
-	cred := m.b.cred
+	cred := m.b.Credential
 	cred.TrustFloor = m.floor
-	return client.Open(m.b.t.Context(), cred, client.Options{
-		Dial: m.b.host.DialContext, Now: m.b.clock(operators), Addresses: []string{m.b.addr(name)}, Stale: true, Timeout: 10 * time.Second,
+	return client.Open(m.b.T.Context(), cred, client.Options{
+		Dial: m.b.OperatorHost.DialContext, Now: m.b.Clock(sim.Operator), Addresses: []string{m.b.Address(name)}, Stale: true, Timeout: 10 * time.Second,
 		SeenTrust: m.trust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { m.trust, m.floor = t.Raw(), t.Floor() },
 	})
 }
 
 // reads makes a read through one host, and returns the ID of the host that served it.
 func (m *machine) reads(name string) fleet.NodeID {
-	m.b.t.Helper()
+	m.b.T.Helper()
 	c, err := m.open(name)
 	if err != nil {
-		m.b.t.Fatalf("through %s: %v", name, err)
+		m.b.T.Fatalf("through %s: %v", name, err)
 	}
 	defer c.Close()
-	if err := c.Call(m.b.t.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, nil); err != nil {
-		m.b.t.Fatalf("through %s: %v", name, err)
+	if err := c.Call(m.b.T.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, nil); err != nil {
+		m.b.T.Fatalf("through %s: %v", name, err)
 	}
 	return c.Node()
 }
@@ -51,36 +52,36 @@ func (m *machine) reads(name string) fleet.NodeID {
 // refused checks that this machine rejects a former voter, which a machine with no cached
 // trust.json would accept.
 func (m *machine) refused(name string) {
-	m.b.t.Helper()
-	if got := (&machine{b: m.b}).reads(name); got != m.b.id(name) {
-		m.b.t.Errorf("test setup: %s does not impersonate a voter", name)
+	m.b.T.Helper()
+	if got := (&machine{b: m.b}).reads(name); got != m.b.ID(name) {
+		m.b.T.Errorf("test setup: %s does not impersonate a voter", name)
 	}
 
 	// A copy of the credential on another machine, such as a CI runner, has only the floor.
 	const belowFloor = "is older than the trust floor"
 	_, err := (&machine{b: m.b, floor: m.floor}).open(name)
-	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
+	testcheck.Error(m.b.T, err, fleet.NoQuorum, belowFloor)
 
-	guest := client.NewGuest(m.b.cred.Fleet, client.Options{
-		Dial: m.b.host.DialContext, Now: m.b.clock(operators), Addresses: []string{m.b.addr(name)}, TrustFloor: m.floor,
+	guest := client.NewGuest(m.b.Credential.Fleet, client.Options{
+		Dial: m.b.OperatorHost.DialContext, Now: m.b.Clock(sim.Operator), Addresses: []string{m.b.Address(name)}, TrustFloor: m.floor,
 	})
-	_, err = guest.Providers(m.b.t.Context(), "")
-	testcheck.Error(m.b.t, err, fleet.NoQuorum, belowFloor)
+	_, err = guest.Providers(m.b.T.Context(), "")
+	testcheck.Error(m.b.T, err, fleet.NoQuorum, belowFloor)
 
 	// This comes last, because it tells the host about a newer epoch, which stops it.
 	_, err = m.open(name)
 	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
-		m.b.t.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
+		m.b.T.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
 	}
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
-		m.b.t.Errorf("the hint is %q", hint)
+		m.b.T.Errorf("the hint is %q", hint)
 	}
 }
 
-// alone partitions the named hosts from all others; the operator can still reach them.
-func (b *simulation) alone(names ...string) {
+// leaveAlone partitions the named hosts from all others; the operator can still reach them.
+func leaveAlone(f *sim.Fleet, names ...string) {
 	var some, rest []*memnet.Host
-	for name, h := range b.hosts {
+	for name, h := range f.Hosts {
 		rest = append(rest, h)
 		for _, n := range names {
 			if n == name {
@@ -88,7 +89,7 @@ func (b *simulation) alone(names ...string) {
 			}
 		}
 	}
-	b.net.Partition(some, rest)
+	f.Net.Partition(some, rest)
 }
 
 // TestFormerVoterPosesToOperators has an attacker copy the only voter, which is then replaced.
@@ -97,13 +98,13 @@ func (b *simulation) alone(names ...string) {
 func TestFormerVoterPosesToOperators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 2)
-		defer b.stopAll()
-		m := &machine{b: b}
+		f := sim.New(t, 1, 2)
+		defer f.StopAll()
+		m := &machine{b: f}
 		m.reads("n1")
-		b.crash("n1")
-		stolen := filepath.Join(b.dir, "stolen")
-		if err := os.CopyFS(stolen, os.DirFS(b.data("n1"))); err != nil {
+		f.Crash("n1")
+		stolen := filepath.Join(f.Dir, "stolen")
+		if err := os.CopyFS(stolen, os.DirFS(f.DataDir("n1"))); err != nil {
 			t.Fatal(err)
 		}
 		keys, err := filepath.Glob(filepath.Join(stolen, "keys", "*.key"))
@@ -113,24 +114,24 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 		if err != nil || len(keys) == 0 {
 			t.Fatal(keys, err)
 		}
-		b.start("n1")
-		b.awaitLeader("")
-		b.cred.Addresses = append(b.cred.Addresses, b.addr("n2"))
-		c := b.client()
+		f.Start("n1")
+		f.AwaitLeader()
+		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
+		c := f.Client()
 		defer c.Close()
-		b.mustChange(c, b.replaceVoter(c, "n1", "n2", true))
-		b.wait(time.Minute, "n2 votes alone", b.votes("n2"))
+		f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n2", true))
+		f.Await(time.Minute, "n2 votes alone", f.VotersAre("n2"))
 		// A new voter must be accepted although the client's cached trust.json does not list it.
-		if got := m.reads("n2"); got != b.id("n2") {
+		if got := m.reads("n2"); got != f.ID("n2") {
 			t.Errorf("through n2: %s answered", got)
 		}
-		b.crash("n1")
-		if err := errors.Join(os.RemoveAll(b.data("n1")), os.Rename(stolen, b.data("n1"))); err != nil {
+		f.Crash("n1")
+		if err := errors.Join(os.RemoveAll(f.DataDir("n1")), os.Rename(stolen, f.DataDir("n1"))); err != nil {
 			t.Fatal(err)
 		}
-		b.alone("n1")
-		b.start("n1")
-		b.wait(time.Minute, "the thief's copy leads itself", func() bool { return b.nodes["n1"].Leads() })
+		leaveAlone(f, "n1")
+		f.Start("n1")
+		f.Await(time.Minute, "the thief's copy leads itself", func() bool { return f.Nodes["n1"].Leads() })
 		m.refused("n1")
 	})
 }
@@ -140,23 +141,23 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 func TestOperatorAfterARecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 0)
-		defer b.stopAll()
-		m := &machine{b: b}
+		f := sim.New(t, 3, 0)
+		defer f.StopAll()
+		m := &machine{b: f}
 		m.reads("n3")
 		for _, name := range []string{"n1", "n2", "n3"} {
-			b.crash(name)
+			f.Crash(name)
 		}
-		if _, err := b.recover("n2", false); err != nil {
+		if _, err := f.TryRecover("n2", false); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n2")
-		b.wait(time.Minute, "the survivor decides alone", b.votes("n2"))
+		f.Start("n2")
+		f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n2"))
 		m.reads("n2")
-		b.alone("n1", "n3")
-		b.start("n1")
-		b.start("n3")
-		b.wait(time.Minute, "the lost voters have a leader", func() bool { return b.nodes["n1"].Leads() || b.nodes["n3"].Leads() })
+		leaveAlone(f, "n1", "n3")
+		f.Start("n1")
+		f.Start("n3")
+		f.Await(time.Minute, "the lost voters have a leader", func() bool { return f.Nodes["n1"].Leads() || f.Nodes["n3"].Leads() })
 		m.refused("n1")
 	})
 }
@@ -166,15 +167,15 @@ func TestOperatorAfterARecovery(t *testing.T) {
 func TestEligibleHostProxiesOperators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		b.mustChange(c, b.sign(voterplan.PlanAddition(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
-		if role := b.nodes["n2"].fleetView.Role(); role != fleet.RoleNameEligible {
+		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, "n2", false)}, f.AgentKey)))
+		if role := f.Nodes["n2"].FleetView.Role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}
-		if got := (&machine{b: b}).reads("n2"); got != b.id("n1") {
+		if got := (&machine{b: f}).reads("n2"); got != f.ID("n1") {
 			t.Errorf("%s answered for n2, want the voter", got)
 		}
 	})

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/sim"
 )
 
 // greeter is a minimal example of a part that runs on every host.
@@ -63,7 +64,7 @@ func TestPart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		recorded := &partEvents{}
-		b := newSimulationWith(t, 1, 1, simulationOptions{parts: func(n *Node) []part.Named {
+		f := sim.NewWith(t, 1, 1, sim.Options{Parts: func(n *sim.Node) []part.Named {
 			return []part.Named{{Name: "greeter", Part: greeter{n, recorded}}} // a real part has this line in hostParts
 		}})
 		for _, want := range []string{"n1 runs", "n2 runs", "n1 leads"} {
@@ -74,13 +75,13 @@ func TestPart(t *testing.T) {
 		if recorded.has("n2 leads") {
 			t.Error("Lead was called on a non-voter")
 		}
-		if !slices.ContainsFunc(b.nodes["n2"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "Greeted" }) {
+		if !slices.ContainsFunc(f.Nodes["n2"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "Greeted" }) {
 			t.Error("fleet status on n2 does not show the warning")
 		}
-		if _, known := b.nodes["n2"].plugins()["fleet:greet"]; !known {
+		if _, known := f.Nodes["n2"].Plugins()["fleet:greet"]; !known {
 			t.Error("steps do not find the plugin")
 		}
-		b.stopAll()
+		f.StopAll()
 		for _, want := range []string{"n1 ends", "n2 ends", "n1 leads no more"} {
 			if !recorded.has(want) {
 				t.Errorf("%q is not among %q", want, recorded.all)

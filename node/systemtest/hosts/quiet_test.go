@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"slices"
@@ -6,10 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/liveness"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
@@ -20,44 +22,44 @@ import (
 const beat = liveness.HeartbeatInterval*6/5 + 2*time.Second
 
 // newQuietFleet returns three voters and three agents that behave like a fleet of 6,000 hosts.
-func newQuietFleet(t *testing.T, levels map[string]uint32) *simulation {
+func newQuietFleet(t *testing.T, levels map[string]uint32) *sim.Fleet {
 	t.Helper()
-	b := newSimulationWith(t, 3, 3, simulationOptions{levels: levels, config: func(_ string, c *Config) { c.hostsPerBeat = 1 }})
+	f := sim.NewWith(t, 3, 3, sim.Options{Levels: levels, Configure: func(_ string, c *node.Config) { c.Simulation.HostsPerBeat = 1 }})
 	time.Sleep(time.Minute)
-	return b
+	return f
 }
 
-// answered returns when a voter last answered a heartbeat of the host.
-func (b *simulation) answered(name string) time.Time {
-	_, at := b.nodes[name].view.List()
+// lastAnswered returns when a voter last answered a heartbeat of the host.
+func lastAnswered(f *sim.Fleet, name string) time.Time {
+	_, at := f.Nodes[name].Roster.List()
 	return at
 }
 
 // awaitExcuse waits until a host has just been excused, so that only news can cause a heartbeat
 // in the next minute.
-func (b *simulation) awaitExcuse(name string) {
-	b.t.Helper()
-	n, since := b.nodes[name], time.Now()
-	b.wait(5*time.Minute, name+" is excused", func() bool {
-		return b.answered(name).After(since) && !slices.ContainsFunc(n.beats.Regular(), func(v fleet.NodeID) bool { return !n.heartbeats.Excused(v) })
+func awaitExcuse(f *sim.Fleet, name string) {
+	f.T.Helper()
+	n, since := f.Nodes[name], time.Now()
+	f.Await(5*time.Minute, name+" is excused", func() bool {
+		return lastAnswered(f, name).After(since) && !slices.ContainsFunc(n.Beats.Regular(), func(v fleet.NodeID) bool { return !n.Heartbeats.Excused(v) })
 	})
 }
 
 // presenceOf returns what the voters together know about a host.
-func (b *simulation) presenceOf(id fleet.NodeID) presence.Seen {
-	return b.nodes[b.awaitLeader("")].voter.Load().Presence(b.t.Context())[id]
+func presenceOf(f *sim.Fleet, id fleet.NodeID) presence.Seen {
+	return f.Nodes[f.AwaitLeader()].Voter().Presence(f.T.Context())[id]
 }
 
 // countBeats returns how many rounds of heartbeats n4 sends in five minutes, in which it must always be online.
-func (b *simulation) countBeats() (rounds int) {
-	b.t.Helper()
-	for last, end := b.answered("n4"), time.Now().Add(5*time.Minute); time.Now().Before(end); time.Sleep(2 * time.Second) {
-		if at := b.answered("n4"); at.Sub(last) > time.Second {
+func countBeats(f *sim.Fleet) (rounds int) {
+	f.T.Helper()
+	for last, end := lastAnswered(f, "n4"), time.Now().Add(5*time.Minute); time.Now().Before(end); time.Sleep(2 * time.Second) {
+		if at := lastAnswered(f, "n4"); at.Sub(last) > time.Second {
 			rounds, last = rounds+1, at
 		}
-		seen, status := b.presenceOf(b.id("n4")), b.nodes["n4"].LocalStatus()
+		seen, status := presenceOf(f, f.ID("n4")), f.Nodes["n4"].LocalStatus()
 		if time.Since(seen.LastSeen) > beat || len(seen.Reach) != 3 || !status.QuorumReachable || len(status.Warnings) > 0 {
-			b.t.Fatalf("at %s, the voters have %+v, and n4 has %+v", time.Now(), seen, status)
+			f.T.Fatalf("at %s, the voters have %+v, and n4 has %+v", time.Now(), seen, status)
 		}
 	}
 	return rounds
@@ -66,20 +68,20 @@ func (b *simulation) countBeats() (rounds int) {
 func TestQuietHosts(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	run := func(name string, levels map[string]uint32, test func(*testing.T, *simulation)) {
+	run := func(name string, levels map[string]uint32, test func(*testing.T, *sim.Fleet)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newQuietFleet(t, levels)
-				defer b.stopAll()
-				test(t, b)
+				f := newQuietFleet(t, levels)
+				defer f.StopAll()
+				test(t, f)
 			})
 		})
 	}
 	older := map[string]uint32{"n1": entry.QuietLevel - 1, "n2": entry.QuietLevel - 1, "n3": entry.QuietLevel - 1}
-	run("an idle host keeps its connections and omits heartbeats", nil, func(t *testing.T, b *simulation) {
+	run("an idle host keeps its connections and omits heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
 		links := func() (all []rpc.Link) {
-			for _, v := range b.nodes["n4"].Voters() {
-				all = append(all, b.nodes["n4"].rpc.Uplink(v))
+			for _, v := range f.Nodes["n4"].Voters() {
+				all = append(all, f.Nodes["n4"].RPC().Uplink(v))
 			}
 			return all
 		}
@@ -87,90 +89,90 @@ func TestQuietHosts(t *testing.T) {
 
 		// Each voter times its own excuse, and one that joined the quorum after n4's first heartbeat
 		// starts later. A heartbeat to both brings them into step, so that rounds can be counted.
-		b.awaitExcuse("n4")
-		b.nodes["n4"].beats.Kick()
+		awaitExcuse(f, "n4")
+		f.Nodes["n4"].Beats.Kick()
 		time.Sleep(time.Second)
 
-		if rounds := b.countBeats(); rounds < 2 || rounds > 4 {
+		if rounds := countBeats(f); rounds < 2 || rounds > 4 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 3", rounds)
 		}
 		if !slices.Equal(links(), before) || slices.ContainsFunc(before, func(l rpc.Link) bool { return !l.Quiet() }) {
 			t.Error("a connection was closed, or is not quiet")
 		}
-		b.quick("a command", 2*runTime)
+		expectQuickCommand(f, "a command", 2*sim.RunTime)
 	})
-	run("with older voters, no heartbeat is omitted", older, func(t *testing.T, b *simulation) {
-		if rounds := b.countBeats(); rounds < 16 {
+	run("with older voters, no heartbeat is omitted", older, func(t *testing.T, f *sim.Fleet) {
+		if rounds := countBeats(f); rounds < 16 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 20", rounds)
 		}
 	})
-	run("while a voter is down, a host omits heartbeats and keeps warning", nil, func(t *testing.T, b *simulation) {
-		n := b.nodes["n4"]
-		follower := n.beats.Regular()[1]
-		b.net.Isolate(b.hosts[n.fleetView.DisplayName(follower)])
+	run("while a voter is down, a host omits heartbeats and keeps warning", nil, func(t *testing.T, f *sim.Fleet) {
+		n := f.Nodes["n4"]
+		follower := n.Beats.Regular()[1]
+		f.Net.Isolate(f.Hosts[n.FleetView.DisplayName(follower)])
 		time.Sleep(2 * time.Minute)
 
-		b.awaitExcuse("n4")
+		awaitExcuse(f, "n4")
 		for range 20 {
-			if warnings := b.presenceOf(n.ID()).Warnings; !slices.Contains(warnings, warning.VotersUnreachable.Code) {
+			if warnings := presenceOf(f, n.ID()).Warnings; !slices.Contains(warnings, warning.VotersUnreachable.Code) {
 				t.Fatalf("at %s, n4 has the warnings %v", time.Now(), warnings)
 			}
 			time.Sleep(10 * time.Second)
 		}
 
-		b.net.HealAll()
-		b.wait(2*beat, "n4 returns to the voter", func() bool { return slices.Contains(n.beats.Regular(), follower) })
+		f.Net.HealAll()
+		f.Await(2*beat, "n4 returns to the voter", func() bool { return slices.Contains(n.Beats.Regular(), follower) })
 	})
-	run("news arrives within one interval", nil, func(t *testing.T, b *simulation) {
-		n := b.nodes["n4"]
-		b.awaitExcuse("n4")
-		c, removed := b.client(), b.id("n6")
-		b.labelWeb(c, "n5")
-		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(removed)}, nil)
+	run("news arrives within one interval", nil, func(t *testing.T, f *sim.Fleet) {
+		n := f.Nodes["n4"]
+		awaitExcuse(f, "n4")
+		c, removed := f.Client(), f.ID("n6")
+		f.LabelAsWeb(c, "n5")
+		f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(removed)}, nil)
 		c.Close()
-		b.wait(beat, "n4 learns of a removal", func() bool { return n.view.IsRemoved(removed) })
-		b.wait(beat, "n4 learns of a label", func() bool {
-			rows, _ := n.view.List()
+		f.Await(beat, "n4 learns of a removal", func() bool { return n.Roster.IsRemoved(removed) })
+		f.Await(beat, "n4 learns of a label", func() bool {
+			rows, _ := n.Roster.List()
 			return slices.ContainsFunc(rows, func(r rpc.ViewRow) bool { return r.Labels["role"] == "web" })
 		})
 
-		b.awaitExcuse("n4")
-		n.quorumRole.Fenced.Store(&fleet.Warning{Code: "Planted"})
-		b.wait(beat, "the voters learn of a warning", func() bool { return slices.Contains(b.presenceOf(n.ID()).Warnings, "Planted") })
+		awaitExcuse(f, "n4")
+		n.QuorumRole.Fenced.Store(&fleet.Warning{Code: "Planted"})
+		f.Await(beat, "the voters learn of a warning", func() bool { return slices.Contains(presenceOf(f, n.ID()).Warnings, "Planted") })
 
-		b.awaitExcuse("n4")
-		old := b.awaitLeader("")
-		b.hosts[old].Down()
-		next := b.id(b.awaitLeader(old))
-		b.wait(beat+5*time.Second, "n4 learns of the new leader", func() bool { return n.Leader() == next })
+		awaitExcuse(f, "n4")
+		old := f.AwaitLeader()
+		f.Hosts[old].Down()
+		next := f.ID(f.AwaitLeaderOtherThan(old))
+		f.Await(beat+5*time.Second, "n4 learns of the new leader", func() bool { return n.Leader() == next })
 	})
-	run("new gossip keys and a new trust.json end an excuse", nil, func(t *testing.T, b *simulation) {
-		n, c := b.nodes["n4"], b.client()
+	run("new gossip keys and a new trust.json end an excuse", nil, func(t *testing.T, f *sim.Fleet) {
+		n, c := f.Nodes["n4"], f.Client()
 		defer c.Close()
-		b.awaitExcuse("n4")
-		keys := len(b.keysOf("n4"))
-		b.mustCall(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
-		b.wait(beat, "n4 has the new gossip key", func() bool { return len(b.keysOf("n4")) > keys })
+		awaitExcuse(f, "n4")
+		keys := len(gossipKeysOf(f, "n4"))
+		f.CallWith(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
+		f.Await(beat, "n4 has the new gossip key", func() bool { return len(gossipKeysOf(f, "n4")) > keys })
 
 		time.Sleep(5 * time.Minute) // the rotation ends
-		b.awaitExcuse("n4")
-		change, since := b.replaceVoter(c, "n3", "n5", false), time.Now()
-		b.mustChange(c, change)
-		b.wait(beat, "n4 reports with the new trust.json", func() bool { return n.Trust().HasVoter(b.id("n5")) && b.answered("n4").After(since) })
+		awaitExcuse(f, "n4")
+		change, since := f.PlanReplacement(c, "n3", "n5", false), time.Now()
+		f.ChangeQuorum(c, change)
+		f.Await(beat, "n4 reports with the new trust.json", func() bool { return n.Trust().HasVoter(f.ID("n5")) && lastAnswered(f, "n4").After(since) })
 	})
-	run("a lost host goes offline as soon as with heartbeats", nil, func(t *testing.T, b *simulation) {
-		for name, lose := range map[string]func(string){"n4": b.crash, "n5": func(name string) { b.net.Isolate(b.hosts[name]) }} {
-			id := b.id(name)
-			b.awaitExcuse(name)
-			lost, limit := time.Now(), b.nodes[name].fleetView.LostAfter()
+	run("a lost host goes offline as soon as with heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
+		for name, lose := range map[string]func(string){"n4": f.Crash, "n5": func(name string) { f.Net.Isolate(f.Hosts[name]) }} {
+			id := f.ID(name)
+			awaitExcuse(f, name)
+			lost, limit := time.Now(), f.Nodes[name].FleetView.LostAfter()
 			lose(name)
-			b.wait(limit+time.Second, name+" is offline", func() bool { return !b.presenceOf(id).Online(time.Now(), limit) })
-			if seen := b.presenceOf(id).LastSeen; seen.After(lost) {
+			f.Await(limit+time.Second, name+" is offline", func() bool { return !presenceOf(f, id).Online(time.Now(), limit) })
+			if seen := presenceOf(f, id).LastSeen; seen.After(lost) {
 				t.Errorf("%s was lost at %s, but last seen at %s", name, lost, seen)
 			}
 		}
-		b.wait(time.Minute, "n5 notices", func() bool { return !b.nodes["n5"].LocalStatus().QuorumReachable })
-		b.net.HealAll()
-		b.awaitExcuse("n5")
+		f.Await(time.Minute, "n5 notices", func() bool { return !f.Nodes["n5"].LocalStatus().QuorumReachable })
+		f.Net.HealAll()
+		awaitExcuse(f, "n5")
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 )
@@ -13,15 +14,15 @@ import (
 func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c, n := b.client(), b.nodes["n2"]
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c, n := f.Client(), f.Nodes["n2"]
 		defer c.Close()
-		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.ID())}, nil)
-		for deadline := time.Now().Add(5 * time.Minute); n.self.Gone() == nil && time.Now().Before(deadline); {
-			time.Sleep(n.fleetView.HeartbeatInterval() / 10)
+		f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.ID())}, nil)
+		for deadline := time.Now().Add(5 * time.Minute); n.Self.Gone() == nil && time.Now().Before(deadline); {
+			time.Sleep(n.FleetView.HeartbeatInterval() / 10)
 		}
-		if codes := n.heartbeats.WarningCodes(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {
+		if codes := n.Heartbeats.WarningCodes(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {
 			t.Errorf("warnings %q, want %s without %s", codes, warning.Removed.Code, warning.VotersUnreachable.Code)
 		}
 	})

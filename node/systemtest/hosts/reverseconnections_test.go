@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"context"
@@ -11,50 +11,25 @@ import (
 	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 )
 
-// quick sends a command to every host and requires that it succeeds on all within the given time.
-func (b *simulation) quick(what string, within time.Duration) {
-	b.t.Helper()
-	c := b.client()
+// expectQuickCommand sends a command to every host and requires that it succeeds on all within the given time.
+func expectQuickCommand(f *sim.Fleet, what string, within time.Duration) {
+	f.T.Helper()
+	c := f.Client()
 	defer c.Close()
 	began := time.Now()
-	id, err := b.send(c)
+	id, err := f.TrySend(c)
 	if err != nil {
-		b.t.Fatalf("%s: %v", what, err)
+		f.T.Fatalf("%s: %v", what, err)
 	}
-	counts := b.checkInvariants(id)
-	if counts[fleet.Success] != len(b.hosts) {
-		b.t.Errorf("%s: ended with %v, want %d successes", what, counts, len(b.hosts))
+	counts := f.CheckInvariants(id)
+	if counts[fleet.Success] != len(f.Hosts) {
+		f.T.Errorf("%s: ended with %v, want %d successes", what, counts, len(f.Hosts))
 	}
 	if took := time.Since(began); took > within {
-		b.t.Errorf("%s: took %s, want %s at most", what, took, within)
-	}
-}
-
-// firewalled returns a fleet of three voters and two agents, the last of which drops inbound
-// connections. That agent is restarted behind its firewall, so that no earlier connection
-// remains.
-func firewalled(t *testing.T) *simulation {
-	t.Helper()
-	b := newSimulation(t, 3, 2)
-	b.crash("n5")
-	b.hosts["n5"].Firewall(true)
-	b.start("n5")
-	b.ready("n5")
-	b.awaitReverse("n5", "n1", "n2", "n3")
-	return b
-}
-
-// awaitReverse waits until a host has reverse connections to the named voters.
-func (b *simulation) awaitReverse(host string, voters ...string) {
-	b.t.Helper()
-	for _, v := range voters {
-		for began := time.Now(); !b.nodes[v].raftMember().RPC.Reach(b.nodes[host].ID()).Reverse; time.Sleep(100 * time.Millisecond) {
-			if time.Since(began) > time.Minute {
-				b.t.Fatalf("%s has no reverse connection at %s after a minute", host, v)
-			}
-		}
+		f.T.Errorf("%s: took %s, want %s at most", what, took, within)
 	}
 }
 
@@ -64,91 +39,91 @@ func TestOutboundOnlyHost(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	// A run takes 2 s, so this leaves no time for a dial timeout.
-	const soon = 2*runTime + time.Second
+	const soon = 2*sim.RunTime + time.Second
 	t.Run("leaders come and go", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := firewalled(t)
-			defer b.stopAll()
-			b.quick("at first", soon)
+			f := sim.NewFirewalled(t)
+			defer f.StopAll()
+			expectQuickCommand(f, "at first", soon)
 			for range 3 {
-				leader := b.awaitLeader("")
-				b.crash(leader)
-				next := b.awaitLeader(leader)
-				if !b.nodes[next].raftMember().RPC.Reach(b.nodes["n5"].ID()).Reverse {
+				leader := f.AwaitLeader()
+				f.Crash(leader)
+				next := f.AwaitLeaderOtherThan(leader)
+				if !f.Nodes[next].RaftMember().RPC.Reach(f.Nodes["n5"].ID()).Reverse {
 					t.Errorf("leader %s has no connection from n5", next)
 				}
-				c := b.client()
-				id := b.mustSend(c)
+				c := f.Client()
+				id := f.Send(c)
 				c.Close()
 				time.Sleep(soon)
-				m := b.nodes[next].voter.Load()
+				m := f.Nodes[next].Voter()
 				for _, inv := range m.Store().Invocations(id) {
 					cmd := m.Store().Command(id)
-					if cmd.Targets[inv.Index] == b.nodes["n5"].ID() && inv.State != fleet.Success {
+					if cmd.Targets[inv.Index] == f.Nodes["n5"].ID() && inv.State != fleet.Success {
 						t.Errorf("n5 is %s %s after the command under a new leader", inv.State, soon)
 					}
 				}
-				b.start(leader)
-				b.ready(leader)
-				b.awaitReverse("n5", leader)
-				b.await(id)
-				b.quick("with the old leader back", soon)
+				f.Start(leader)
+				f.AwaitReady(leader)
+				f.AwaitReverseConnections("n5", leader)
+				f.AwaitCommand(id)
+				expectQuickCommand(f, "with the old leader back", soon)
 			}
 		})
 	})
 	t.Run("its connection is half open", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := firewalled(t)
-			defer b.stopAll()
-			leader := b.awaitLeader("")
+			f := sim.NewFirewalled(t)
+			defer f.StopAll()
+			leader := f.AwaitLeader()
 			// The leader's connection is half open. The other voters can still reach the host.
-			b.net.Cut(b.hosts[leader], b.hosts["n5"])
-			reach := b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID())
+			f.Net.Cut(f.Hosts[leader], f.Hosts["n5"])
+			reach := f.Nodes[leader].RaftMember().RPC.Reach(f.Nodes["n5"].ID())
 			if !reach.Reverse {
 				t.Error("test setup: the leader detected the partition immediately")
 			}
-			b.quick("through another voter", 45*time.Second) // n5 spends half of this trying to report to the leader
+			expectQuickCommand(f, "through another voter", 45*time.Second) // n5 spends half of this trying to report to the leader
 
-			reach = b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID())
+			reach = f.Nodes[leader].RaftMember().RPC.Reach(f.Nodes["n5"].ID())
 			if reach.Via == "" {
 				t.Errorf("the leader reaches n5 by %+v, want through another voter", reach)
 			}
 			time.Sleep(30 * time.Second)
-			if b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID()).Reverse {
+			if f.Nodes[leader].RaftMember().RPC.Reach(f.Nodes["n5"].ID()).Reverse {
 				t.Error("the half-open connection is still in use after a minute")
 			}
-			b.quick("through another voter, known", 15*time.Second)
-			b.net.HealAll()
-			b.awaitReverse("n5", leader)
-			b.quick("after the cut healed", soon)
+			expectQuickCommand(f, "through another voter, known", 15*time.Second)
+			f.Net.HealAll()
+			f.AwaitReverseConnections("n5", leader)
+			expectQuickCommand(f, "after the cut healed", soon)
 		})
 	})
 	t.Run("it loses power", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := firewalled(t)
-			defer b.stopAll()
+			f := sim.NewFirewalled(t)
+			defer f.StopAll()
 			for range 3 {
-				b.crash("n5")
-				b.start("n5")
-				b.ready("n5")
-				b.awaitReverse("n5", "n1", "n2", "n3")
-				b.quick("after it came back", soon)
+				f.Crash("n5")
+				f.Start("n5")
+				f.AwaitReady("n5")
+				f.AwaitReverseConnections("n5", "n1", "n2", "n3")
+				expectQuickCommand(f, "after it came back", soon)
 			}
 		})
 	})
 	t.Run("all voters restart", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := firewalled(t)
-			defer b.stopAll()
+			f := sim.NewFirewalled(t)
+			defer f.StopAll()
 			for _, v := range []string{"n1", "n2", "n3"} {
-				b.crash(v)
+				f.Crash(v)
 			}
 			for _, v := range []string{"n1", "n2", "n3"} {
-				b.start(v)
+				f.Start(v)
 			}
-			b.awaitLeader("")
-			b.awaitReverse("n5", "n1", "n2", "n3")
-			b.quick("after all came back", soon)
+			f.AwaitLeader()
+			f.AwaitReverseConnections("n5", "n1", "n2", "n3")
+			expectQuickCommand(f, "after all came back", soon)
 		})
 	})
 }
@@ -157,15 +132,15 @@ func TestOutboundOnlyHost(t *testing.T) {
 func TestRelayRefuses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := firewalled(t)
-		defer b.stopAll()
-		from, by := b.nodes["n1"].voter.Load(), b.nodes["n2"]
+		f := sim.NewFirewalled(t)
+		defer f.StopAll()
+		from, by := f.Nodes["n1"].Voter(), f.Nodes["n2"]
 		relay := func(to fleet.NodeID, method string) (*rpc.RelayResponse, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			return rpc.MethodRelay.Call(ctx, from.Member.RPC, rpc.QuorumHost(by.ID()), &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
 		}
-		target := b.nodes["n5"].ID()
+		target := f.Nodes["n5"].ID()
 		for _, m := range []string{
 			rpc.MethodRelay.Name, rpc.MethodHeartbeat.Name, rpc.MethodReport.Name, rpc.MethodGetBlob.Name, rpc.MethodForward.Name, "None", "",
 		} {
@@ -182,37 +157,37 @@ func TestRelayRefuses(t *testing.T) {
 	})
 }
 
-// reach returns a host's reachability as DescribeNodes reports it.
-func (b *simulation) reach(c *client.Client, host string) (how string, via fleet.NodeID) {
-	b.t.Helper()
+// reachOf returns a host's reachability as DescribeNodes reports it.
+func reachOf(f *sim.Fleet, c *client.Client, host string) (how string, via fleet.NodeID) {
+	f.T.Helper()
 	var got fleet.DescribeNodesResult
-	b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{host}}, &got)
+	f.CallWith(c, "DescribeNodes", fleet.DescribeNodesRequest{Nodes: []string{host}}, &got)
 	return got.Nodes[0].Reach, got.Nodes[0].ReachVia
 }
 
-func (b *simulation) awaitReach(host, want string, within time.Duration) (via fleet.NodeID) {
-	b.t.Helper()
-	c := b.client()
+func awaitReach(f *sim.Fleet, host, want string, within time.Duration) (via fleet.NodeID) {
+	f.T.Helper()
+	c := f.Client()
 	defer c.Close()
 	for began := time.Now(); ; time.Sleep(time.Second) {
-		got, via := b.reach(c, host)
+		got, via := reachOf(f, c, host)
 		if got == want {
 			return via
 		}
 		if time.Since(began) > within {
-			b.t.Fatalf("%s is reached %q after %s, want %q", host, got, within, want)
+			f.T.Fatalf("%s is reached %q after %s, want %q", host, got, within, want)
 		}
 	}
 }
 
-// gossiped returns a host's gossip state as seen by another host.
-func (b *simulation) gossiped(by, of string) string {
-	ring := b.nodes[by].Ring()
+// gossipedState returns a host's gossip state as seen by another host.
+func gossipedState(f *sim.Fleet, by, of string) string {
+	ring := f.Nodes[by].Ring()
 	if ring == nil {
 		return ""
 	}
 	for _, m := range ring.Members() {
-		if m.Node == b.nodes[of].ID() {
+		if m.Node == f.Nodes[of].ID() {
 			return m.State.String()
 		}
 	}
@@ -225,15 +200,15 @@ func TestReach(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := firewalled(t)
-		defer b.stopAll()
-		leader := b.awaitLeader("")
-		b.awaitReach("n4", fleet.ReachDirect, time.Minute)
-		b.awaitReach(leader, fleet.ReachDirect, time.Minute)
-		b.awaitReach("n5", fleet.ReachReverse, 2*time.Minute)
+		f := sim.NewFirewalled(t)
+		defer f.StopAll()
+		leader := f.AwaitLeader()
+		awaitReach(f, "n4", fleet.ReachDirect, time.Minute)
+		awaitReach(f, leader, fleet.ReachDirect, time.Minute)
+		awaitReach(f, "n5", fleet.ReachReverse, 2*time.Minute)
 		// A host learns its reachability from a heartbeat response.
 		for host, want := range map[string]string{"n5": fleet.ReachReverse, "n4": fleet.ReachDirect} {
-			own := func() string { return b.nodes[host].LocalStatus().Reach }
+			own := func() string { return f.Nodes[host].LocalStatus().Reach }
 			for began := time.Now(); own() != want; time.Sleep(time.Second) {
 				if time.Since(began) > time.Minute {
 					t.Fatalf("%s says that it is reached %q", host, own())
@@ -244,41 +219,41 @@ func TestReach(t *testing.T) {
 		// n5 must stay out of gossip without flapping.
 		time.Sleep(2 * time.Minute)
 		for range 240 {
-			if got := b.gossiped("n4", "n5"); got == "alive" {
+			if got := gossipedState(f, "n4", "n5"); got == "alive" {
 				t.Fatalf("n4's ring has n5 as %s", got)
 			}
 			time.Sleep(time.Second)
 		}
-		if got := b.nodes["n4"].LocalStatus().RingAlive; got != 4 {
+		if got := f.Nodes["n4"].LocalStatus().RingAlive; got != 4 {
 			t.Errorf("%d in the ring, want the other 4", got)
 		}
-		b.quick("out of the ring", 2*runTime+time.Second)
+		expectQuickCommand(f, "out of the ring", 2*sim.RunTime+time.Second)
 
 		// Partition n5 from the leader; another voter still has a connection.
-		b.net.Cut(b.hosts[leader], b.hosts["n5"])
-		if via := b.awaitReach("n5", fleet.ReachRelayed, time.Minute); via == "" || via == b.nodes[leader].ID() {
+		f.Net.Cut(f.Hosts[leader], f.Hosts["n5"])
+		if via := awaitReach(f, "n5", fleet.ReachRelayed, time.Minute); via == "" || via == f.Nodes[leader].ID() {
 			t.Errorf("reached via %q", via)
 		}
-		b.net.HealAll()
-		b.awaitReach("n5", fleet.ReachReverse, time.Minute)
+		f.Net.HealAll()
+		awaitReach(f, "n5", fleet.ReachReverse, time.Minute)
 
 		// Shut n5 down.
-		b.hosts["n5"].Down()
-		n5 := b.nodes["n5"]
-		delete(b.nodes, "n5")
-		n5.life.End(lifecycle.ErrStopped)
+		f.Hosts["n5"].Down()
+		n5 := f.Nodes["n5"]
+		delete(f.Nodes, "n5")
+		n5.Lifecycle.End(lifecycle.ErrStopped)
 		<-n5.Done()
-		b.awaitReach("n5", fleet.ReachUnreachable, 2*time.Minute)
+		awaitReach(f, "n5", fleet.ReachUnreachable, 2*time.Minute)
 
 		// Restart n5 without its firewall.
-		b.hosts["n5"].Up()
-		b.hosts["n5"].Firewall(false)
-		b.start("n5")
-		b.ready("n5")
-		b.awaitReach("n5", fleet.ReachDirect, 6*time.Minute)
-		for began := time.Now(); b.gossiped("n4", "n5") != "alive"; time.Sleep(time.Second) {
+		f.Hosts["n5"].Up()
+		f.Hosts["n5"].Firewall(false)
+		f.Start("n5")
+		f.AwaitReady("n5")
+		awaitReach(f, "n5", fleet.ReachDirect, 6*time.Minute)
+		for began := time.Now(); gossipedState(f, "n4", "n5") != "alive"; time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
-				t.Fatalf("n4's ring has n5 as %q", b.gossiped("n4", "n5"))
+				t.Fatalf("n4's ring has n5 as %q", gossipedState(f, "n4", "n5"))
 			}
 		}
 	})

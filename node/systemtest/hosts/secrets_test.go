@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/secrets"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 )
 
@@ -23,10 +24,10 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const canary = "c4n4ry-without-quorum"
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
-		c, err := client.Open(t.Context(), b.cred, client.Options{
-			Dial: b.host.DialContext, Now: b.clock(operators), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
+		c, err := client.Open(t.Context(), f.Credential, client.Options{
+			Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator), KeepTrust: func(fleet.PublicKey, *identity.Trust) {},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -52,7 +53,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		// The same ciphertext under another name must not decrypt, and must not block other parameters.
 		define(definition.Parameter, "/app/taken", 0, sealed,
 			map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)})
-		read := func() (string, error) { return b.nodes["n4"].paramEndpoint.Secret(t.Context(), "/app/password", 1) }
+		read := func() (string, error) { return f.Nodes["n4"].ParamEndpoint.Secret(t.Context(), "/app/password", 1) }
 		if _, err := read(); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("without a grant: %v", err)
 		}
@@ -65,23 +66,23 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 			}
 		}
 		want("with a grant")
-		if value, err := b.nodes["n4"].paramEndpoint.Secret(t.Context(), "/app/taken", 1); fleet.KindOf(err) != fleet.NotFound {
+		if value, err := f.Nodes["n4"].ParamEndpoint.Secret(t.Context(), "/app/taken", 1); fleet.KindOf(err) != fleet.NotFound {
 			t.Errorf("a secret under another name is read: %q, %v", value, err)
 		}
-		b.crash("n2")
-		b.crash("n3")
+		f.Crash("n2")
+		f.Crash("n3")
 		want("with two of three voters off")
-		b.crash("n4")
-		b.start("n4")
+		f.Crash("n4")
+		f.Start("n4")
 		time.Sleep(time.Second)
 		want("after a start")
-		b.skew("n4", 71*time.Hour) // expiry uses the host's clock, and skewing it is faster than waiting
+		f.SetSkew("n4", 71*time.Hour) // expiry uses the host's clock, and skewing it is faster than waiting
 		want("for three days")
-		b.skew("n4", 73*time.Hour)
+		f.SetSkew("n4", 73*time.Hour)
 		if _, err := read(); fleet.KindOf(err) != fleet.Unavailable {
 			t.Errorf("after three days: %v", err)
 		}
-		err = filepath.WalkDir(b.dir, func(path string, d os.DirEntry, err error) error {
+		err = filepath.WalkDir(f.Dir, func(path string, d os.DirEntry, err error) error {
 			if err != nil || !d.Type().IsRegular() {
 				return err
 			}
@@ -94,22 +95,22 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		b.skew("n4", 0)
+		f.SetSkew("n4", 0)
 
 		// A host with no cache waits for the voters, so that its applications can start.
-		b.crash("n4")
-		if err := os.Remove(filepath.Join(b.data("n4"), "parameters.sealed")); err != nil {
+		f.Crash("n4")
+		if err := os.Remove(filepath.Join(f.DataDir("n4"), "parameters.sealed")); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n4")
+		f.Start("n4")
 		first := make(chan error)
 		go func() {
 			_, err := read()
 			first <- err
 		}()
 		time.Sleep(time.Second)
-		b.start("n2")
-		b.start("n3")
+		f.Start("n2")
+		f.Start("n3")
 		if err := <-first; err != nil {
 			t.Errorf("read with no cache while the voters start: %v", err)
 		}
@@ -120,7 +121,7 @@ func TestSecretsWithoutQuorum(t *testing.T) {
 		if _, err := read(); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("after the grant has ended: %v", err)
 		}
-		if _, err := os.Stat(filepath.Join(b.data("n4"), "parameters.sealed")); !os.IsNotExist(err) {
+		if _, err := os.Stat(filepath.Join(f.DataDir("n4"), "parameters.sealed")); !os.IsNotExist(err) {
 			t.Errorf("the cache is still on disk after the grant was removed: %v", err)
 		}
 	})

@@ -1,9 +1,11 @@
-package node
+package hosts
 
 import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet/node/sim"
 )
 
 // TestSplicesReuseVerifiedAddress checks that unauthenticated splice requests do not each cost
@@ -11,26 +13,26 @@ import (
 func TestSplicesReuseVerifiedAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		voter, n := b.nodes["n1"], b.nodes["n2"]
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		voter, n := f.Nodes["n1"], f.Nodes["n2"]
 		splice := func() {
 			t.Helper()
-			conn, err := n.localSocket().Splice(t.Context())
+			conn, err := n.LocalSocket().Splice(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, want := conn.RemoteAddr().String(), b.addr("n1"); got != want {
+			if got, want := conn.RemoteAddr().String(), f.Address("n1"); got != want {
 				t.Errorf("spliced to %s, want %s", got, want)
 			}
 			_ = conn.Close()
 		}
 		handshakes := func(splices int) int {
-			before := voter.transport.Stats().Accepted
+			before := voter.Transport.Stats().Accepted
 			for range splices {
 				splice()
 			}
-			return int(voter.transport.Stats().Accepted - before)
+			return int(voter.Transport.Stats().Accepted - before)
 		}
 		if got := handshakes(1); got < 1 {
 			t.Errorf("the first splice cost %d handshakes, want a proof", got)
@@ -42,7 +44,7 @@ func TestSplicesReuseVerifiedAddress(t *testing.T) {
 		if got := handshakes(1); got < 1 {
 			t.Error("a proof of long ago still counts")
 		}
-		n.splices.MarkVerified(voter.ID(), "10.0.0.99:7790") // a stale address
+		n.Splices.MarkVerified(voter.ID(), "10.0.0.99:7790") // a stale address
 		splice()
 	})
 }

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"crypto/rand"
@@ -14,27 +14,28 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/doctor"
+	"fleet/node/sim"
 )
 
 // use400DayCertificates gives voters the certificates that release 0.4.0 would have issued. They
 // take effect at the next start.
-func (b *simulation) use400DayCertificates(voters ...string) {
-	b.t.Helper()
-	file, root := b.rootKey()
+func use400DayCertificates(f *sim.Fleet, voters ...string) {
+	f.T.Helper()
+	file, root := f.RootKey()
 	rootCert, err := x509.ParseCertificate(file.Certificate)
-	testcheck.NoError(b.t, err)
+	testcheck.NoError(f.T, err)
 
 	for _, name := range voters {
-		dir := b.nodes[name].self.Dir()
+		dir := f.Nodes[name].Self.Dir()
 		for _, key := range []string{enrollment.Quorum, enrollment.Issuer} {
 			id, err := dir.LoadIdentity(key)
-			testcheck.NoError(b.t, err)
+			testcheck.NoError(f.T, err)
 
 			cert := id.TLS().Leaf
-			cert.NotAfter = time.Now().Add(400 * oneDay)
+			cert.NotAfter = time.Now().Add(400 * sim.Day)
 			der, err := x509.CreateCertificate(rand.Reader, cert, rootCert, cert.PublicKey, root.Signer())
-			testcheck.NoError(b.t, err)
-			testcheck.NoError(b.t, dir.SaveChain(key, der, file.Certificate))
+			testcheck.NoError(f.T, err)
+			testcheck.NoError(f.T, dir.SaveChain(key, der, file.Certificate))
 		}
 	}
 }
@@ -44,60 +45,60 @@ func (b *simulation) use400DayCertificates(voters ...string) {
 func TestFiveYearsWithoutRootKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		b.use400DayCertificates("n1", "n2")
-		testcheck.NoError(t, os.Remove(filepath.Join(b.dir, "root.key")))
-		b.crash("n5")
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		use400DayCertificates(f, "n1", "n2")
+		testcheck.NoError(t, os.Remove(filepath.Join(f.Dir, "root.key")))
+		f.Crash("n5")
 
 		rounds := testcheck.Size(2, 5)
 		for round := 1; round <= rounds; round++ {
-			b.advanceClocks(5 * 366 * oneDay / time.Duration(rounds))
-			for name := range b.running() { // so that no connection outlasts its certificates
-				b.crash(name)
-				b.start(name)
+			f.AdvanceClocks(5 * 366 * sim.Day / time.Duration(rounds))
+			for name := range f.Running() { // so that no connection outlasts its certificates
+				f.Crash(name)
+				f.Start(name)
 			}
 			if round == rounds {
-				b.start("n5")
+				f.Start("n5")
 			}
-			for name := range b.running() {
-				b.ready(name)
+			for name := range f.Running() {
+				f.AwaitReady(name)
 			}
-			b.awaitLeader("")
-			b.runOnRunningHosts()
+			f.AwaitLeader()
+			runOnRunningHosts(f)
 		}
 
 		// Older releases would reject n1 by now, but not n3.
-		if remedy := b.certificateAdvice("n1"); !strings.Contains(remedy, "fleet quorum renew --here") {
+		if remedy := certificateAdvice(f, "n1"); !strings.Contains(remedy, "fleet quorum renew --here") {
 			t.Errorf("doctor's advice for n1 is %q", remedy)
 		}
-		if remedy := b.certificateAdvice("n3"); remedy != "" {
+		if remedy := certificateAdvice(f, "n3"); remedy != "" {
 			t.Errorf("doctor's advice for n3 is %q", remedy)
 		}
 	})
 }
 
 // runOnRunningHosts requires a command to succeed, without waiting for the hosts that are off.
-func (b *simulation) runOnRunningHosts() {
-	b.t.Helper()
-	c := b.client()
+func runOnRunningHosts(f *sim.Fleet) {
+	f.T.Helper()
+	c := f.Client()
 	defer c.Close()
 
-	id := b.mustSend(c)
-	for name := range b.running() {
-		b.wait(time.Minute, "the command succeeds on "+name, func() bool { return b.row(id, name).State == fleet.Success })
+	id := f.Send(c)
+	for name := range f.Running() {
+		f.Await(time.Minute, "the command succeeds on "+name, func() bool { return f.Invocation(id, name).State == fleet.Success })
 	}
 }
 
 // certificateAdvice returns doctor's remedy for a voter's certificate. Its other checks must pass.
-func (b *simulation) certificateAdvice(voter string) (remedy string) {
-	b.t.Helper()
-	options := doctor.Options{Addresses: []string{b.addr(voter)}, Dial: b.host.DialContext, Now: b.clock(operators)}
-	for _, f := range doctor.ExamineVoters(b.t.Context(), options) {
+func certificateAdvice(b *sim.Fleet, voter string) (remedy string) {
+	b.T.Helper()
+	options := doctor.Options{Addresses: []string{b.Address(voter)}, Dial: b.OperatorHost.DialContext, Now: b.Clock(sim.Operator)}
+	for _, f := range doctor.ExamineVoters(b.T.Context(), options) {
 		if f.Check == "certificate" {
 			remedy = f.Remedy
 		} else if f.State != doctor.OK {
-			b.t.Errorf("doctor on %s: %+v", voter, f)
+			b.T.Errorf("doctor on %s: %+v", voter, f)
 		}
 	}
 	return remedy

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"bytes"
@@ -16,12 +16,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node"
 	"fleet/node/document"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/upgradeorder"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/node/system/service"
@@ -32,7 +34,7 @@ import (
 // contains a version, and a "sick" version never starts a node.
 type fakeServiceManager struct {
 	service.UpgradeManager // nil; only the methods defined below are called
-	b                      *simulation
+	b                      *sim.Fleet
 	name                   string
 
 	mu               sync.Mutex // guards what follows
@@ -42,7 +44,7 @@ type fakeServiceManager struct {
 	restartRequested bool       // a restart was requested
 }
 
-func (k *fakeServiceManager) dir() string                                 { return filepath.Join(k.b.dir, k.name+".bin") }
+func (k *fakeServiceManager) dir() string                                 { return filepath.Join(k.b.Dir, k.name+".bin") }
 func (k *fakeServiceManager) Program() string                             { return filepath.Join(k.dir(), "fleet") }
 func (k *fakeServiceManager) running() string                             { return filepath.Join(k.dir(), "running") }
 func (k *fakeServiceManager) CheckMainPID(context.Context, int) error     { return nil }
@@ -82,12 +84,9 @@ func (k *fakeServiceManager) Guard(_ context.Context, args []string) error {
 	return nil
 }
 
-// restartDelay is RestartSec of the service file.
-const restartDelay = 5 * time.Second
-
 // manage runs one step of the service manager.
 func (k *fakeServiceManager) manage() {
-	n := k.b.nodes[k.name]
+	n := k.b.Nodes[k.name]
 	k.mu.Lock()
 	restartRequested := k.restartRequested
 	k.restartRequested = false
@@ -101,9 +100,9 @@ func (k *fakeServiceManager) manage() {
 			}
 		}
 		if err := n.Stop(context.Background()); err != nil {
-			k.b.t.Errorf("stop %s: %v", k.name, err)
+			k.b.T.Errorf("stop %s: %v", k.name, err)
 		}
-		delete(k.b.nodes, k.name)
+		delete(k.b.Nodes, k.name)
 		k.end()
 		return
 	}
@@ -115,13 +114,13 @@ func (k *fakeServiceManager) manage() {
 	}
 	b, err := os.ReadFile(k.Program())
 	if err != nil {
-		k.b.t.Fatal(err)
+		k.b.T.Fatal(err)
 	}
 	if bytes.Contains(b, []byte("sick")) {
 		k.end()
 		return
 	}
-	k.b.start(k.name)
+	k.b.Start(k.name)
 }
 
 // end records that the service exited, and schedules its restart.
@@ -129,50 +128,50 @@ func (k *fakeServiceManager) end() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.ends++
-	k.restartAt = time.Now().Add(restartDelay)
+	k.restartAt = time.Now().Add(sim.RestartDelay)
 }
 
-// installed gives every simulated host a service manager, and restarts it with the old binary.
-func (b *simulation) installed() map[string]*fakeServiceManager {
+// installServices gives every simulated host a service manager, and restarts it with the old binary.
+func installServices(f *sim.Fleet) map[string]*fakeServiceManager {
 	managers := map[string]*fakeServiceManager{}
-	for name := range b.hosts {
-		k := &fakeServiceManager{b: b, name: name}
+	for name := range f.Hosts {
+		k := &fakeServiceManager{b: f, name: name}
 		managers[name] = k
 		if err := os.MkdirAll(k.dir(), 0o755); err != nil {
-			b.t.Fatal(err)
+			f.T.Fatal(err)
 		}
 		if err := os.WriteFile(k.Program(), []byte("1.0.0\n"), 0o755); err != nil {
-			b.t.Fatal(err)
+			f.T.Fatal(err)
 		}
 	}
-	b.config = func(name string, c *Config) {
+	f.Configure = func(name string, c *node.Config) {
 		k := managers[name]
 		program, err := os.ReadFile(k.Program())
 		if err == nil {
 			err = os.WriteFile(k.running(), program, 0o755)
 		}
 		if err != nil {
-			b.t.Fatal(err)
+			f.T.Fatal(err)
 		}
 		c.Program, c.Version = k.running(), strings.TrimSpace(string(program))
 		// Simulate a release that cannot read the existing Raft store.
-		store, hidden := filepath.Join(b.data(name), "quorum"), filepath.Join(b.data(name), "quorum.hidden")
+		store, hidden := filepath.Join(f.DataDir(name), "quorum"), filepath.Join(f.DataDir(name), "quorum.hidden")
 		if strings.Contains(c.Version, "refuses") {
 			err = os.Rename(store, hidden)
 		} else if _, herr := os.Stat(hidden); herr == nil {
 			err = errors.Join(os.RemoveAll(store), os.Rename(hidden, store))
 		}
 		if err != nil {
-			b.t.Fatal(err)
+			f.T.Fatal(err)
 		}
 		c.Keeper = func() (service.UpgradeManager, error) { return k, nil }
 	}
-	for name := range b.hosts {
-		b.crash(name)
-		b.start(name)
+	for name := range f.Hosts {
+		f.Crash(name)
+		f.Start(name)
 	}
-	for name := range b.hosts {
-		b.ready(name)
+	for name := range f.Hosts {
+		f.AwaitReady(name)
 	}
 	return managers
 }
@@ -183,14 +182,14 @@ func TestSimulatedUpgrade(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 3, 2)
-		defer b.stopAll()
-		managers := b.installed()
+		f := sim.New(t, 3, 2)
+		defer f.StopAll()
+		managers := installServices(f)
 		time.Sleep(time.Minute) // wait until every host knows its peers, and can fetch from them
-		c := b.client()
+		c := f.Client()
 		defer c.Close()
 		ids := map[string]fleet.NodeID{}
-		for name, n := range b.nodes {
+		for name, n := range f.Nodes {
 			ids[name] = n.ID()
 		}
 		put := func(text string) upgradeorder.Program {
@@ -203,8 +202,8 @@ func TestSimulatedUpgrade(t *testing.T) {
 			return p
 		}
 		copies := func(p upgradeorder.Program) (n int) {
-			for _, node := range b.nodes {
-				if node.voter.Load() != nil && node.space.Blobs.Has(p.Digest) {
+			for _, node := range f.Nodes {
+				if node.Voter() != nil && node.Blobs().Has(p.Digest) {
 					n++
 				}
 			}
@@ -261,7 +260,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 				}
 			}
 		}
-		version := func(name string) string { return b.nodes[name].cfg.Version }
+		version := func(name string) string { return f.Nodes[name].Config.Version }
 		guardEnded := func(name string) {
 			t.Helper()
 			select {
@@ -283,7 +282,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 			t.Errorf("unhealthy binary on n4: %s, %q, and it runs %s", state, reason, version("n4"))
 		}
 		guardEnded("n4")
-		if ws := b.nodes["n4"].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
+		if ws := f.Nodes["n4"].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool {
 			return w.Code == warning.UpgradeWentBack.Code && strings.Contains(w.Message, "2.0.0-sick: the new binary exited 3 times")
 		}) {
 			t.Errorf("its status: %+v", ws)
@@ -294,12 +293,12 @@ func TestSimulatedUpgrade(t *testing.T) {
 			t.Errorf("n4: %s, %q, and it runs %s", state, reason, version("n4"))
 		}
 		guardEnded("n4")
-		if r, err := upgrade.Load(b.data("n4")); err != nil || r.Stage != upgrade.Done || r.From.Version != "1.0.0" {
+		if r, err := upgrade.Load(f.DataDir("n4")); err != nil || r.Stage != upgrade.Done || r.From.Version != "1.0.0" {
 			t.Errorf("n4: %+v, %v", r, err)
 		}
 		// Only n4 has the binary now, so n5 must fetch it from n4.
-		for _, n := range b.nodes {
-			if err := n.space.Blobs.Remove(good.Digest); err != nil {
+		for _, n := range f.Nodes {
+			if err := n.Blobs().Remove(good.Digest); err != nil {
 				t.Error(err)
 			}
 		}
@@ -319,25 +318,25 @@ func TestSimulatedUpgrade(t *testing.T) {
 			t.Errorf("refused on n3: %s, %q, and it runs %s", state, reason, version("n3"))
 		}
 		guardEnded("n3")
-		if b.nodes["n3"].voter.Load() == nil {
+		if f.Nodes["n3"].Voter() == nil {
 			t.Fatal("n3 is no longer a quorum member")
 		}
-		if _, err := b.nodes["n3"].voter.Load().Control.Read(t.Context(), false); err != nil {
+		if _, err := f.Nodes["n3"].Voter().Control.Read(t.Context(), false); err != nil {
 			t.Fatalf("n3 does not follow the log: %v", err)
 		}
 		// Heartbeats report the new versions to the voters.
 		var nodes fleet.DescribeNodesResult
-		b.mustCall(c, "DescribeNodes", fleet.DescribeNodesRequest{}, &nodes)
+		f.CallWith(c, "DescribeNodes", fleet.DescribeNodesRequest{}, &nodes)
 		for _, n := range nodes.Nodes {
 			if n.AgentVersion != "2.0.0" || n.AgentDigest != good.Digest.String() {
 				t.Errorf("%s runs %s, %s", n.Name, n.AgentVersion, n.AgentDigest)
 			}
 		}
 		// A host must not get a binary that no open command assigns to it, or one that does not exist.
-		other := b.nodes["n5"]
+		other := f.Nodes["n5"]
 		for _, d := range []fleet.Digest{sick.Digest, fleet.Sum([]byte("x"))} {
 			for _, voter := range []string{"n1", "n2", "n3"} {
-				_, err := rpc.MethodFetchProgram.Call(t.Context(), other.rpc, rpc.QuorumHost(ids[voter]), rpc.BlobHead{Digest: d, Size: 1}, nil)
+				_, err := rpc.MethodFetchProgram.Call(t.Context(), other.RPC(), rpc.QuorumHost(ids[voter]), rpc.BlobHead{Digest: d, Size: 1}, nil)
 				if fleet.KindOf(err) != fleet.NotFound {
 					t.Errorf("%s served n5 a binary that no command assigned to it: %v", voter, err)
 				}
@@ -346,12 +345,12 @@ func TestSimulatedUpgrade(t *testing.T) {
 	})
 }
 
-// upgraded leaves a host in the state after its binary was replaced and the agent exited.
-func (b *simulation) upgraded(name string) {
-	b.t.Helper()
-	program := filepath.Join(b.dir, name+".program")
+// markUpgraded leaves a host in the state after its binary was replaced and the agent exited.
+func markUpgraded(f *sim.Fleet, name string) {
+	f.T.Helper()
+	program := filepath.Join(f.Dir, name+".program")
 	text := []byte("2.0.0")
-	_, votes := os.Stat(filepath.Join(b.data(name), "quorum"))
+	_, votes := os.Stat(filepath.Join(f.DataDir(name), "quorum"))
 	r := &upgrade.Record{
 		Command: "00000000-0000-4000-8000-000000000001", Attempt: 1, Program: program, Previous: program + service.PreviousSuffix, Stage: upgrade.Pending,
 		From: upgrade.Build{Version: "1.0.0", Digest: fleet.Sum([]byte("1.0.0")).String()}, To: upgrade.Build{Version: "2.0.0", Digest: fleet.Sum(text).String()},
@@ -359,12 +358,12 @@ func (b *simulation) upgraded(name string) {
 	}
 	record, err := r.Encode()
 	if err == nil {
-		err = errors.Join(os.WriteFile(program, text, 0o755), os.WriteFile(filepath.Join(b.data(name), upgrade.RecordFile), record, 0o600))
+		err = errors.Join(os.WriteFile(program, text, 0o755), os.WriteFile(filepath.Join(f.DataDir(name), upgrade.RecordFile), record, 0o600))
 	}
 	if err != nil {
-		b.t.Fatal(err)
+		f.T.Fatal(err)
 	}
-	b.config = func(started string, c *Config) {
+	f.Configure = func(started string, c *node.Config) {
 		if started == name {
 			c.Program = program
 		}
@@ -376,27 +375,27 @@ func (b *simulation) upgraded(name string) {
 func TestUpgradedOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		b.crash("n2")
-		b.upgraded("n2")
-		full := filepath.Join(b.data("n2"), upgrade.RecordFile+".tmp")
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		f.Crash("n2")
+		markUpgraded(f, "n2")
+		full := filepath.Join(f.DataDir("n2"), upgrade.RecordFile+".tmp")
 		if err := os.Mkdir(full, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		b.start("n2")
-		b.ready("n2")
+		f.Start("n2")
+		f.AwaitReady("n2")
 		time.Sleep(time.Minute)
 		select {
-		case <-b.nodes["n2"].Done():
-			t.Fatalf("it ended: %v", b.nodes["n2"].Err())
+		case <-f.Nodes["n2"].Done():
+			t.Fatalf("it ended: %v", f.Nodes["n2"].Err())
 		default:
 		}
 		if err := os.Remove(full); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		if r, err := upgrade.Load(b.data("n2")); err != nil || r.Stage != upgrade.Done {
+		if r, err := upgrade.Load(f.DataDir("n2")); err != nil || r.Stage != upgrade.Done {
 			t.Errorf("the record: %+v, %v", r, err)
 		}
 	})
@@ -407,50 +406,50 @@ func TestUpgradedOnAFullDisk(t *testing.T) {
 func TestUnconfirmedUpgrade(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	level := func(b *simulation, name string) uint32 {
-		if m := b.nodes[name].voter.Load(); m != nil {
+	level := func(f *sim.Fleet, name string) uint32 {
+		if m := f.Nodes[name].Voter(); m != nil {
 			return m.Store().Features()
 		}
 		return 0
 	}
 	t.Run("the only voter", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulationWith(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": 1}})
-			defer b.stopAll()
-			b.crash("n1")
-			delete(b.levels, "n1")
-			b.upgraded("n1")
-			b.start("n1")
-			for began := time.Now(); level(b, "n1") < entry.MaxLevel; time.Sleep(time.Millisecond) {
+			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": 1}})
+			defer f.StopAll()
+			f.Crash("n1")
+			delete(f.Levels, "n1")
+			markUpgraded(f, "n1")
+			f.Start("n1")
+			for began := time.Now(); level(f, "n1") < entry.MaxLevel; time.Sleep(time.Millisecond) {
 				if time.Since(began) > time.Minute {
 					t.Fatal("the level has not risen within a minute")
 				}
 			}
-			if r, err := upgrade.Load(b.data("n1")); err != nil || r.Stage != upgrade.Done {
+			if r, err := upgrade.Load(f.DataDir("n1")); err != nil || r.Stage != upgrade.Done {
 				t.Errorf("the level rose when the upgrade was %q, %v", r.Stage, err)
 			}
 		})
 	})
 	t.Run("the last of three", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newSimulationWith(t, 3, 0, simulationOptions{levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
-			defer b.stopAll()
+			f := sim.NewWith(t, 3, 0, sim.Options{Levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+			defer f.StopAll()
 			for _, name := range []string{"n3", "n2", "n1"} {
-				b.crash(name)
-				delete(b.levels, name)
-				b.start(name)
-				b.ready(name)
+				f.Crash(name)
+				delete(f.Levels, name)
+				f.Start(name)
+				f.AwaitReady(name)
 				if name == "n3" {
-					b.nodes[name].upgrades.Unconfirmed.Store(true)
+					f.Nodes[name].Upgrades.Unconfirmed.Store(true)
 				}
 			}
 			time.Sleep(time.Minute)
-			if got := level(b, "n1"); got != entry.BaseLevel {
+			if got := level(f, "n1"); got != entry.BaseLevel {
 				t.Errorf("level %d while the upgrade of n3 can still be rolled back", got)
 			}
-			b.nodes["n3"].upgrades.Unconfirmed.Store(false)
+			f.Nodes["n3"].Upgrades.Unconfirmed.Store(false)
 			time.Sleep(time.Minute)
-			if got := level(b, "n1"); got != entry.MaxLevel {
+			if got := level(f, "n1"); got != entry.MaxLevel {
 				t.Errorf("level %d after the upgrade was confirmed, want %d", got, entry.MaxLevel)
 			}
 		})

@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	"fleet/node/devfleet"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 	"fleet/raftfsm/entry"
@@ -118,7 +119,7 @@ func BenchmarkTree(b *testing.B) {
 				each := func(keep bool) {
 					for _, direct := range ways {
 						for _, n := range f.Nodes() {
-							n.DeliverDirectly(direct)
+							sim.Inspect(n).NoRelays.Store(direct)
 						}
 						if d := run(b, c, agents); keep {
 							took[direct] = append(took[direct], d)
@@ -189,7 +190,7 @@ func BenchmarkProposals(b *testing.B) {
 			f := startFleet(b, voters, voters, nil)
 			// A new leader proposes nothing before it has compared clocks.
 			for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-				if l := f.Leader(); l != nil && l.ProposeHere(b.Context(), noopEntry()) == nil {
+				if l := f.Leader(); l != nil && sim.Inspect(l).TryPropose(b.Context(), noopEntry()) == nil {
 					break
 				}
 			}
@@ -230,7 +231,7 @@ func propose(b *testing.B, leader *node.Node, callers, count int) proposed {
 		wg.Go(func() {
 			for range count / callers {
 				begin := time.Now()
-				if err := leader.ProposeHere(b.Context(), noopEntry()); err != nil {
+				if err := sim.Inspect(leader).TryPropose(b.Context(), noopEntry()); err != nil {
 					failures[i] = err
 					return
 				}

@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"bytes"
@@ -22,6 +22,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/sim"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -124,7 +125,7 @@ func newStolenLeader(t *testing.T) *forgeryFixture {
 		t.Fatal(err)
 	}
 	for _, n := range f.Nodes() {
-		c.replicas = append(c.replicas, n.OwnFSM())
+		c.replicas = append(c.replicas, sim.Inspect(n).StateMachine())
 	}
 	c.propose = func(t *testing.T, b []byte) raftfsm.Answer {
 		t.Helper()
@@ -145,9 +146,9 @@ func proposeOn(t *testing.T, f *devfleet.Fleet, b []byte) raftfsm.Answer {
 		err := errors.New("no leader")
 		if leader := f.Leader(); leader != nil {
 			var a raftfsm.Answer
-			if a, err = leader.ProposeBytes(ctx, b); err == nil {
+			if a, err = sim.Inspect(leader).RaftMember().Raft.Propose(ctx, b); err == nil {
 				for _, n := range f.Nodes() {
-					if err := n.OwnFSM().WaitApplied(ctx, a.Index); err != nil {
+					if err := sim.Inspect(n).StateMachine().WaitApplied(ctx, a.Index); err != nil {
 						t.Fatal(err)
 					}
 				}

@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"cmp"
@@ -24,13 +24,17 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
+	"fleet/node/peer/presence"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 )
 
 var (
@@ -141,12 +145,29 @@ func enrolSimulated(ctx context.Context, t *testing.T, f *devfleet.Fleet, count 
 				Name: h.name, Address: address, Epoch: uint32(time.Now().Unix()),
 			}, key, code)
 			testcheck.NoError(t, err)
-			joins.Go(func() { failures[i] = leader.Enrol(ctx, request) })
+			joins.Go(func() { failures[i] = commitJoin(ctx, leader, request) })
 		}
 		joins.Wait()
 		testcheck.NoError(t, errors.Join(failures...))
 	}
 	return hosts
+}
+
+// commitJoin commits a join request on the leader.
+func commitJoin(ctx context.Context, leader *node.Node, request []byte) error {
+	v := sim.Inspect(leader).Voter()
+	answer, err := v.Propose(ctx, &entry.Enrol{Stamp: v.Stamp().UnixNano(), Request: request})
+	if err != nil {
+		return err
+	}
+	return answer.Err
+}
+
+// recordHeartbeat updates a voter's table as a heartbeat does, and builds no response.
+func recordHeartbeat(voter *node.Node, id fleet.NodeID, seen presence.Seen) {
+	table := sim.Inspect(voter).Seen
+	table.Record(id, seen)
+	table.RecordInstance(id, seen.Boot, seen.Source, seen.LastSeen)
 }
 
 // recordHeartbeats records each host's heartbeat on the leader and one other voter, as for real hosts.
@@ -157,10 +178,10 @@ func recordHeartbeats(f *devfleet.Fleet, hosts []*simulatedHost) {
 	for _, h := range hosts {
 		seen.LastSeen, seen.Boot = time.Now(), string(h.id)
 		if h.offline() {
-			seen.LastSeen = leader.Started().Add(-time.Hour)
+			seen.LastSeen = sim.Inspect(leader).Started.Add(-time.Hour)
 		}
-		leader.RecordHeartbeat(h.id, seen)
-		followers[h.n%2].RecordHeartbeat(h.id, seen)
+		recordHeartbeat(leader, h.id, seen)
+		recordHeartbeat(followers[h.n%2], h.id, seen)
 	}
 }
 
@@ -178,12 +199,13 @@ func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []
 		reports = append(reports, signed)
 	}
 	store := func(voter *node.Node) error {
+		facts := sim.QuorumPart[*inventorydb.Facts](sim.Inspect(voter).Voter())
 		for _, report := range reports {
 			contents := map[fleet.Digest][]byte{}
-			for _, digest := range inventory.Missing(report, nil, voter.Facts().Has) {
+			for _, digest := range inventory.Missing(report, nil, facts.Has) {
 				contents[digest] = packed[digest]
 			}
-			if err := voter.Facts().Take(ctx, report, contents); err != nil {
+			if err := facts.Take(ctx, report, contents); err != nil {
 				return err
 			}
 		}

@@ -1,4 +1,7 @@
-package node
+package loopback
+
+// This file has the lightweight hosts of BenchmarkScale. They run only what puts load on voters: the
+// listener, connections, heartbeats, commands and inventory.
 
 import (
 	"context"
@@ -6,80 +9,100 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/agent/admission"
+	"fleet/node"
 	"fleet/node/cluster/roster"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
-	"fleet/node/transport"
+	"fleet/node/sim"
 )
 
-// NewLight builds a host for StartLight. It shares the host list of first, unless that is nil.
-func NewLight(first *Node, cfg Config) (*Node, error) {
+// newLightHost builds a host for startLightHost. It shares the host list of first, unless that is nil.
+func newLightHost(first *node.Node, cfg node.Config) (*node.Node, error) {
 	if first != nil {
-		cfg.view = first.view
+		cfg.Simulation.Roster = sim.Inspect(first).Roster
 	}
-	return New(cfg)
+	return node.New(cfg)
 }
 
-// StartLight starts a lightweight host, with only the components that put load on voters: the
-// listener, connections, heartbeats, commands and inventory. The host shares the in-memory
-// host list of the node first, which may be n itself. Every host downloads the list, but only
-// that node decodes it.
-func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
-	signed := report.Sign(n.self.Key())
-	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, admission.PeerOf)
-	n.commands.Answer(n.rpcServer)
-	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)
-	rpc.MethodInventory.Handle(n.rpcServer, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
-		resp := &rpc.InventoryResponse{Signed: signed}
-		for _, d := range req.Contents {
-			resp.Contents = append(resp.Contents, contents[d])
-		}
-		return resp, nil
-	}))
-	rpc.MethodPatchState.Handle(n.rpcServer, rpc.IgnorePeer(func(context.Context, *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
-		return &rpc.PatchStateResponse{}, nil // a simulated installation leaves the host in service
-	}))
-	progress := roster.NewView(time.Now) // tracks the download position without storing hosts
-	var sender quiet.Sender
-	digest := fleet.Sum(signed)
-	request := func(voter fleet.NodeID) *rpc.HeartbeatRequest {
-		trust := n.Trust()
-		return &rpc.HeartbeatRequest{
-			Version: n.cfg.Version, TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: progress.At(voter, n.Voters()), Boot: n.boot,
-			Keys: n.ringKeys.Wanted(), Inventory: &digest, Assignments: n.associations.Digest(), Unpacks: true, Regular: slices.Contains(n.beats.Regular(), voter),
+// startLightHost starts a host that has the given inventory. Every host downloads the host list, but
+// only first, which may be n itself, decodes it.
+func startLightHost(n, first *node.Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
+	signed := report.Sign(n.Key())
+	h := &lightHost{Node: sim.Inspect(n), decodesList: n == first, inventory: fleet.Sum(signed), progress: roster.NewView(time.Now)}
+
+	// The services already point to Beats, so it is replaced in place.
+	*h.Beats = *presence.NewBeats(presence.BeatsConfig{
+		Self:    n.ID(),
+		Voters:  n.Voters,
+		Leader:  h.progress.Leader,
+		Clock:   h.Clock,
+		Now:     time.Now,
+		Logger:  n.Log("heartbeats"),
+		Excused: func(voter fleet.NodeID) bool { return h.sender.Excused(n.RPC(), voter, h.request) },
+		Send:    h.send,
+	})
+
+	node.StartMinimal(n, func(s *rpc.Server) {
+		rpc.MethodInventory.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
+			resp := &rpc.InventoryResponse{Signed: signed}
+			for _, d := range req.Contents {
+				resp.Contents = append(resp.Contents, contents[d])
+			}
+			return resp, nil
+		}))
+		rpc.MethodPatchState.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
+			return &rpc.PatchStateResponse{}, nil // a simulated installation leaves the host in service
+		}))
+	})
+}
+
+// A lightHost sends heartbeats in place of the real service.
+type lightHost struct {
+	*sim.Node
+	decodesList bool
+	inventory   fleet.Digest
+	progress    *roster.View // tracks the download position without storing hosts
+	sender      quiet.Sender
+}
+
+func (h *lightHost) request(voter fleet.NodeID) *rpc.HeartbeatRequest {
+	trust := h.Trust()
+	return &rpc.HeartbeatRequest{
+		Version:      h.Version(),
+		TrustVersion: trust.Version,
+		TrustEpoch:   trust.Epoch,
+		ViewIndex:    h.progress.At(voter, h.Voters()),
+		Boot:         h.Boot,
+		Keys:         h.GossipKeys.Wanted(),
+		Inventory:    &h.inventory,
+		Assignments:  h.Associations.Digest(),
+		Unpacks:      true,
+		Regular:      slices.Contains(h.Beats.Regular(), voter),
+	}
+}
+
+func (h *lightHost) send(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
+	req := h.request(voter)
+	rand.Read(req.Nonce[:])
+	resp, err := h.sender.Send(ctx, h.RPC(), voter, req)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	if h.decodesList {
+		err = resp.Unpack()
+		h.Roster.Merge(voter, resp)
+		if len(resp.View) >= 1000 {
+			h.Beats.Kick() // fetch the next page now: without gossip, relays learn addresses only from this list
 		}
 	}
-	// The services already point to n.beats, so it is replaced in place.
-	*n.beats = *presence.NewBeats(presence.BeatsConfig{
-		Self: n.ID(), Voters: n.Voters, Leader: progress.Leader, Clock: n.clock, Now: time.Now, Logger: n.Log("heartbeats"),
-		Excused: func(voter fleet.NodeID) bool { return sender.Excused(n.rpc, voter, request) },
-		Send: func(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-			req := request(voter)
-			rand.Read(req.Nonce[:])
-			resp, err := sender.Send(ctx, n.rpc, voter, req)
-			if err != nil {
-				return time.Time{}, err
-			}
-			if n == first {
-				err = resp.Unpack()
-				n.view.Merge(voter, resp)
-			}
-			if n == first && len(resp.View) >= 1000 {
-				n.beats.Kick() // fetch the next page now: without gossip, relays learn addresses only from this list
-			}
-			resp.View = nil
-			progress.Merge(voter, resp)
-			n.ringKeys.Update(resp.Keys, req.Keys)
-			n.life.MarkReady()
-			return time.Unix(0, resp.Time), err
-		},
-	})
-	go n.finish(n.startTransport())
-	n.life.Run("rpc", func(ctx context.Context) error { return n.rpcServer.Serve(ctx, n.transport.Listener(transport.RPC)) })
-	n.life.Run("agent", n.commands.Run)
-	n.connectToVoters()
+
+	resp.View = nil
+	h.progress.Merge(voter, resp)
+	h.GossipKeys.Update(resp.Keys, req.Keys)
+	h.Lifecycle.MarkReady()
+	return time.Unix(0, resp.Time), err
 }

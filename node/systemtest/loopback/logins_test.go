@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"context"
@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/logins"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/sso"
 )
 
@@ -83,7 +84,8 @@ func (f *loginFleet) connect(key identity.PrivateKey) error {
 // an error that contains want, or sign if want is empty.
 func (f *loginFleet) askOthers(req rpc.LoginRequest, want string) {
 	f.t.Helper()
-	stolen, others := f.Nodes()[0].AsVoter()
+	thief := sim.Inspect(f.Nodes()[0]).Voter()
+	stolen, others := thief.Member.RPC, thief.OtherVoters()
 	if len(others) != 2 {
 		f.t.Fatalf("the other voters are %v", others)
 	}

@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/ssm"
 )
@@ -31,15 +32,15 @@ func BenchmarkRunbook(b *testing.B) {
 	c, err := client.Open(b.Context(), f.Credential(), client.Options{})
 	testcheck.NoError(b, err)
 	b.Cleanup(c.Close)
-	store := f.Nodes()[0].StateMachine().Store()
+	store := sim.Inspect(f.Nodes()[0]).StateMachine().Store()
 	host := string(store.NodesByName("node04")[0].ID)
 	var plain, chained []string
 	for i := range steps {
-		plain = append(plain, node.ShellStep(fmt.Sprint("s", i), host, "echo x"))
-		chained = append(chained, node.ShellStep(fmt.Sprint("s", i), host, fmt.Sprintf(`echo "{{ s%d.Output }}"`, i-1)))
+		plain = append(plain, sim.ShellStep(fmt.Sprint("s", i), host, "echo x"))
+		chained = append(chained, sim.ShellStep(fmt.Sprint("s", i), host, fmt.Sprintf(`echo "{{ s%d.Output }}"`, i-1)))
 	}
 	chained[0] = plain[0]
-	_, err = c.Define(b.Context(), fleet.RunbookType, []client.Change{node.RunbookOf("plain", plain...), node.RunbookOf("chained", chained...)})
+	_, err = c.Define(b.Context(), fleet.RunbookType, []client.Change{sim.Runbook("plain", plain...), sim.Runbook("chained", chained...)})
 	testcheck.NoError(b, err)
 
 	await := func(watch func() <-chan struct{}, done func() bool) {

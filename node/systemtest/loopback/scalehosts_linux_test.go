@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"bufio"
@@ -82,7 +82,7 @@ func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, 
 	if _, err := enrollment.Join(ctx, enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: tcp.Addr().String(), Dial: dial}); err != nil {
 		return nil, err
 	}
-	n, err := node.NewLight(first, node.Config{
+	n, err := newLightHost(first, node.Config{
 		DataDir: dir, Advertise: tcp.Addr().String(), Listener: tcp, Packet: udp, Dial: dial, Version: g.Version,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Starter: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
@@ -100,7 +100,7 @@ func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, 
 		return nil, err
 	}
 	time.Sleep(200 * time.Millisecond) // as long as a service takes to start; the followers learn of the host meanwhile
-	n.StartLight(cmp.Or(first, n), report, contents)
+	startLightHost(n, cmp.Or(first, n), report, contents)
 	select {
 	case <-n.Ready():
 		return n, nil

@@ -1,4 +1,4 @@
-package node_test
+package loopback
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
+	"fleet/node/sim"
 )
 
 // startWithWindows starts three voters with production timing, and stores the given number of
@@ -35,7 +36,7 @@ func startWithWindows(b *testing.B, windows int, schedule func() string) (*devfl
 		b.Fatal(err)
 	}
 	b.Cleanup(c.Close)
-	if _, err := c.Define(b.Context(), fleet.WindowType, node.ManyWindows(b, windows, schedule())); err != nil {
+	if _, err := c.Define(b.Context(), fleet.WindowType, sim.ManyWindows(b, windows, schedule())); err != nil {
 		b.Fatal(err)
 	}
 	return f, c
@@ -68,7 +69,7 @@ func BenchmarkIdleWindows(b *testing.B) {
 				time.Sleep(15 * time.Second)
 			}
 			scrape()
-			fsm := f.Nodes()[0].StateMachine()
+			fsm := sim.Inspect(f.Nodes()[0]).StateMachine()
 			cpu, index := processCPU(b), fsm.Applied()
 			for b.Loop() {
 				for range 4 {
@@ -118,7 +119,7 @@ func BenchmarkWindowsDueTogether(b *testing.B) {
 			return due.UTC().Format("at(2006-01-02T15:04:05)")
 		})
 		time.Sleep(time.Until(due))
-		fsm := f.Nodes()[0].StateMachine()
+		fsm := sim.Inspect(f.Nodes()[0]).StateMachine()
 		cpu, index := processCPU(b), fsm.Applied()
 		for len(fsm.Store().Executions()) < windows || len(fsm.Store().OpenExecutions()) > 0 {
 			if time.Sleep(time.Second); time.Since(due) > 10*time.Minute {

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The audits of the year simulation compare what the fleet says with the model and the machines.
 
@@ -27,6 +27,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/voters"
 	"fleet/node/operator/windows"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
@@ -53,22 +54,22 @@ func (y *year) audit([]string) error {
 	if y.disturbed {
 		y.inspect(false, time.Minute)
 	}
-	testcheck.NoError(y.t, errors.Join(y.heal(nil), y.bootAll(nil)))
+	testcheck.NoError(y.T, errors.Join(y.heal(nil), y.bootAll(nil)))
 	y.disturbed = false
 	if _, err := os.Stat(y.nextRootKey()); err == nil {
 		y.insist("finish the rotation of the root key", y.rotateRoot)
 	}
 	y.insist("resume automation", func() error { return y.as(admin, backups.Resume) })
 	y.insist("run a command on every host", y.probe)
-	testcheck.NoError(y.t, y.settle(nil))
-	began := y.now()
+	testcheck.NoError(y.T, y.settle(nil))
+	began := y.Now()
 	y.renewReports()
 	y.pass(20 * time.Second)
 	y.inspect(true, 5*time.Minute)
 	y.checkResources()
 	y.world.Lock()
 	defer y.world.Unlock()
-	y.audited, y.lastSync = began, y.now()
+	y.audited, y.lastSync = began, y.Now()
 	return nil
 }
 
@@ -77,7 +78,7 @@ func (y *year) probe() error {
 		return err
 	}
 	j := y.lastJob(func(*job) bool { return true })
-	y.pass(2 * runTime)
+	y.pass(2 * sim.RunTime)
 	for _, host := range yearHosts {
 		if !y.succeeded(host, func(r *jobRun) bool { return r.job == j }) {
 			return fmt.Errorf("%s did not run it; its agent: %v", host, y.machine(host).startErr)
@@ -93,7 +94,7 @@ func (y *year) succeeded(host string, match func(*jobRun) bool) bool {
 }
 
 func (y *year) inspect(healthy bool, patience time.Duration) {
-	for end := time.Now().Add(patience); !y.t.Failed(); y.pass(10 * time.Second) {
+	for end := time.Now().Add(patience); !y.T.Failed(); y.pass(10 * time.Second) {
 		i := &inspection{year: y, healthy: healthy}
 		err := y.as(admin, func(ctx context.Context, c *client.Client) error {
 			i.ctx, i.c = ctx, c
@@ -142,7 +143,7 @@ func (i *inspection) checkWrites() error {
 		return err
 	}
 	for _, key := range i.model.keys() {
-		if possible := i.model.since(key, i.now()); !slices.Contains(possible, stored[key]) {
+		if possible := i.model.since(key, i.Now()); !slices.Contains(possible, stored[key]) {
 			i.violated("lost", "%s is %q, want one of %q", key, stored[key], possible)
 		} else if len(possible) > 1 && i.healthy {
 			i.model.set(key, stored[key])
@@ -186,7 +187,7 @@ func (i *inspection) readKeys() (map[string]string, error) {
 	freezes, err7 := definitions.List(i.ctx, i.c, fleet.FreezeType)
 	stored["freeze"] = yes[len(freezes) > 0]
 	var err8 error
-	if _, used := i.model.save(i.now())["snapshot"]; used {
+	if _, used := i.model.save(i.Now())["snapshot"]; used {
 		var sets []*snapshots.View
 		sets, err8 = snapshots.List(i.ctx, i.c)
 		for _, s := range sets {
@@ -199,12 +200,12 @@ func (i *inspection) readKeys() (map[string]string, error) {
 }
 
 // keptFor is how long the fleet must remember a command or run.
-const keptFor = 25 * oneDay
+const keptFor = 25 * sim.Day
 
 // checkCommands compares the results of commands and runbooks with what the machines did.
 func (i *inspection) checkCommands() error {
 	for _, j := range i.jobs {
-		if j.sent.Before(i.audited.Add(-time.Hour)) && j.execution == "" || i.now().Sub(j.sent) > keptFor || j.command == "" && j.execution == "" {
+		if j.sent.Before(i.audited.Add(-time.Hour)) && j.execution == "" || i.Now().Sub(j.sent) > keptFor || j.command == "" && j.execution == "" {
 			continue
 		}
 		succeeded, ended, err := i.resultOf(j)
@@ -221,7 +222,7 @@ func (i *inspection) checkCommands() error {
 				i.violated("untrue", "%+v is a Success on %s, but did not succeed there", *j, host)
 			}
 		}
-		if !ended && i.healthy && i.now().Sub(j.sent) > 9*oneDay {
+		if !ended && i.healthy && i.Now().Sub(j.sent) > 9*sim.Day {
 			i.complain("due", "%+v has not ended", *j)
 		}
 	}
@@ -268,7 +269,7 @@ func (i *inspection) claimed(j *job, r *fleet.ExecutionView, since time.Time) []
 // skipped on request, or has a failure event or warning.
 func (i *inspection) checkWindows() error {
 	for _, name := range []string{"w1", "w2"} {
-		if i.model.may("definition/"+name, "", i.now()) {
+		if i.model.may("definition/"+name, "", i.Now()) {
 			continue
 		}
 		history, err := i.c.Executions(i.ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, 100)
@@ -277,7 +278,7 @@ func (i *inspection) checkWindows() error {
 		}
 		slices.Reverse(history)
 		history = slices.DeleteFunc(history, func(r fleet.ExecutionView) bool { return r.StartedBy != "" })
-		for due := nightOf(i.audited); due.Before(i.now()); due = due.Add(oneDay) {
+		for due := nightOf(i.audited); due.Before(i.Now()); due = due.Add(sim.Day) {
 			if token, certain := i.model.certain("definition/"+name, due.Add(-time.Minute)); certain && due.After(i.audited) {
 				i.checkNight(i.jobs[token], due, history)
 			}
@@ -288,7 +289,7 @@ func (i *inspection) checkWindows() error {
 
 // checkNight takes the scheduled runs of a window, oldest first.
 func (i *inspection) checkNight(j *job, due time.Time, history []fleet.ExecutionView) {
-	at := slices.IndexFunc(history, func(r fleet.ExecutionView) bool { return !timeOf(r.Due).Before(due) })
+	at := slices.IndexFunc(history, func(r fleet.ExecutionView) bool { return !sim.TimeOf(r.Due).Before(due) })
 	if at < 0 {
 		if i.healthy && !i.warns(j.name) {
 			i.complain("due", "window %s has no run and no warning for %s", j.name, due)
@@ -298,7 +299,7 @@ func (i *inspection) checkNight(j *job, due time.Time, history []fleet.Execution
 	r := &history[at]
 	held := i.model.may("paused/"+j.name, "yes", due) || i.model.may("freeze", "yes", due)
 	switch {
-	case !timeOf(r.Due).Equal(due) && r.Status != fleet.ExecutionMissed && r.Status != fleet.ExecutionSkipped:
+	case !sim.TimeOf(r.Due).Equal(due) && r.Status != fleet.ExecutionMissed && r.Status != fleet.ExecutionSkipped:
 		i.violated("due", "the history of window %s says nothing about %s; the next run is %+v", j.name, due, *r)
 	case r.Status == fleet.ExecutionSuccess:
 		for _, host := range i.claimed(j, r, due) {
@@ -307,7 +308,7 @@ func (i *inspection) checkNight(j *job, due time.Time, history []fleet.Execution
 			}
 		}
 	case r.Ended == 0:
-		if i.healthy && i.now().Sub(due) > 3*time.Hour {
+		if i.healthy && i.Now().Sub(due) > 3*time.Hour {
 			i.complain("due", "a run of window %s has not ended: %+v", j.name, *r)
 		}
 	case r.Status == fleet.ExecutionSkipped && (held || strings.Contains(r.Reason, "it overlaps run")):
@@ -347,7 +348,7 @@ func (i *inspection) checkAssociations() error {
 			switch {
 			case associations.Compliant(&h) && !i.hasState(j, host):
 				i.complain("untrue", "%s lacks %s, but the fleet says %+v", host, j.token, h)
-			case !i.healthy || v.Paused || associations.Busy(&v) || i.warns(v.Name) || !i.covers(j, host, i.now()):
+			case !i.healthy || v.Paused || associations.Busy(&v) || i.warns(v.Name) || !i.covers(j, host, i.Now()):
 			case h.Status == "" || h.Status == fleet.SyncUnknown && h.Reported != fleet.SyncUnknown: // a host reports an interrupted run as unknown
 				i.complain("due", "%s has no result of %s and no warning: %+v", host, v.Name, h)
 			}
@@ -364,7 +365,7 @@ func (y *year) hasState(j *job, host string) bool {
 	y.world.Lock()
 	defer y.world.Unlock()
 	for _, m := range []*simulatedMachine{y.machines[host], y.machines["copy"]} {
-		if m != nil && m.host == host && j.mode != "fail" && (m.files[j.name] == j.token || y.now().Sub(m.drifted[j.name]) < associationInterval+time.Hour) {
+		if m != nil && m.host == host && j.mode != "fail" && (m.files[j.name] == j.token || y.Now().Sub(m.drifted[j.name]) < associationInterval+time.Hour) {
 			return true
 		}
 	}
@@ -373,7 +374,7 @@ func (y *year) hasState(j *job, host string) bool {
 
 // checkPatches requires that a compliant host had nothing missing at its last scan.
 func (i *inspection) checkPatches() error {
-	s, err := compliance.Patches(i.ctx, i.c, "", i.now(), patching.MaxAge{})
+	s, err := compliance.Patches(i.ctx, i.c, "", i.Now(), patching.MaxAge{})
 	if err != nil {
 		return err
 	}
@@ -400,7 +401,7 @@ func (y *year) checkResources() {
 	runtime.GC()
 	runtime.ReadMemStats(&stats)
 	files, err := os.ReadDir("/proc/self/fd")
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 	now := resources{heapMiB: int(stats.HeapAlloc >> 20), files: len(files), goroutines: runtime.NumGoroutine()}
 	for _, name := range yearHosts {
 		s := y.diskSpace(name)

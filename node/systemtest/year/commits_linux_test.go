@@ -1,4 +1,4 @@
-package node
+package year
 
 // In the year simulation, people apply commits of one folder. Its parameter, document and
 // association each put a word into the script, so a host can tell which files it runs. Its labels
@@ -19,6 +19,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/folders"
+	"fleet/node/sim"
 	"fleet/node/system/process"
 	"fleet/raftfsm/entry"
 )
@@ -103,7 +104,7 @@ func (y *year) newCommit(c commit, edits string) commit {
 
 func (y *year) lastCommit() commit {
 	if len(y.commits) == 0 {
-		return commit{parameter: "first", value: "first", steps: "first", label: "first", hosts: strings.Join(yearHosts, ","), lists: y.t.TempDir()}
+		return commit{parameter: "first", value: "first", steps: "first", label: "first", hosts: strings.Join(yearHosts, ","), lists: y.T.TempDir()}
 	}
 	return y.commits[len(y.commits)-1]
 }
@@ -111,11 +112,11 @@ func (y *year) lastCommit() commit {
 // applyCommit takes the edits, and what happens meanwhile: alone, rival, killed or election.
 func (y *year) applyCommit(args []string) error {
 	edits, event := args[0], args[1]
-	leader := y.leader()
+	leader := y.Leader()
 	if leader == "" {
 		return errSkipped
 	}
-	level := y.nodes[leader].OwnFSM().Store().Features()
+	level := y.Nodes[leader].StateMachine().Store().Features()
 	if level < entry.ChangeLevel {
 		return errSkipped // apply would warn that it is not atomic
 	}
@@ -144,16 +145,16 @@ func (y *year) applyCommit(args []string) error {
 func printWarnings(warnings []fleet.Warning) { fmt.Println("  warnings:", warnings) }
 
 func (y *year) planCommit(ctx context.Context, c *client.Client, content commit) (*folders.Plan, error) {
-	dir := y.t.TempDir()
+	dir := y.T.TempDir()
 	for name, text := range content.files() {
-		testcheck.NoError(y.t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		testcheck.NoError(y.T, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	items, err := folders.Read(dir)
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 
 	const everywhere, withContents = false, false
 	prune, err := folders.NewScope(everywhere, []string{"/shop"})
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 	plan, err := folders.Compare(ctx, c, dir, items, prune, withContents)
 	if err != nil {
 		return nil, err
@@ -184,10 +185,10 @@ func (y *year) commitInterrupted(ctx context.Context, c *client.Client, plan *fo
 	interrupt := kill
 	if event == "election" {
 		y.disturbed = true
-		interrupt = func() { y.net.Isolate(y.hosts[leader]) }
+		interrupt = func() { y.Net.Isolate(y.Hosts[leader]) }
 	}
 
-	fsm := y.nodes[leader].OwnFSM()
+	fsm := y.Nodes[leader].StateMachine()
 	next := fsm.Applied() + 1
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
@@ -215,7 +216,7 @@ func (m *simulatedMachine) runCommit(ctx context.Context, script string) process
 		m.y.violated("relabeled", "%s ran %q with the labels of another commit, so its template listed no host (error: %v)", m.name, script, err)
 	}
 
-	switch alive := m.work(ctx, runTime); {
+	switch alive := m.work(ctx, sim.RunTime); {
 	case !alive:
 		return killed
 	case strings.Contains(script, "fail"):

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The damaged files of the year simulation.
 
@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 )
 
 const (
@@ -39,15 +40,15 @@ func (y *year) damage(args []string) error {
 		return errSkipped // a new journal needs space
 	}
 	needsSpare := slices.Contains(strings.Split(filesWithSpares, "|"), name)
-	if _, err := os.Stat(y.data(host + "/" + spareOf(name))); needsSpare && err != nil {
+	if _, err := os.Stat(y.DataDir(host + "/" + sim.SpareOf(name))); needsSpare && err != nil {
 		return errSkipped // the host has no such file, or last wrote it while its disk was full
 	}
-	testcheck.NoError(y.t, y.powerOff(args))
+	testcheck.NoError(y.T, y.powerOff(args))
 
 	isPrefix := strings.HasSuffix(name, "/") || strings.HasSuffix(name, "-")
-	for _, file := range y.filesOf(host) {
+	for _, file := range y.Files(host) {
 		if file == name || (isPrefix && strings.HasPrefix(file, name)) {
-			y.damageFile(host, file, how)
+			y.DamageFile(host, file, how)
 		}
 	}
 	if err := y.powerOn(host); err != nil {
@@ -73,30 +74,30 @@ func (y *year) powerOn(host string) error {
 func (y *year) destroy(args []string) error {
 	host, name, how := args[0], args[1], args[2]
 	for _, other := range yearHosts {
-		if _, known := y.model.certain("voter/"+other, y.now()); !known {
+		if _, known := y.model.certain("voter/"+other, y.Now()); !known {
 			return errSkipped // a change of the voters may be unfinished
 		}
 	}
-	testcheck.NoError(y.t, y.audit(nil))
+	testcheck.NoError(y.T, y.audit(nil))
 
-	testcheck.NoError(y.t, y.powerOff(args))
-	y.damageFile(host, name, how)
-	y.damageFile(host, spareOf(name), how)
+	testcheck.NoError(y.T, y.powerOff(args))
+	y.DamageFile(host, name, how)
+	y.DamageFile(host, sim.SpareOf(name), how)
 	if err := y.powerOn(host); err != nil {
 		y.followHint(host, fleet.HintOf(err))
-	} else if hint := y.votingHint(host); hint != "" {
+	} else if hint := y.VotingHint(host); hint != "" {
 		y.followHint(host, hint)
 	}
 
 	y.insist("run a command after the repair", y.probe)
-	if left := y.problemsOf(host); len(left) > 0 {
+	if left := y.DamagedFiles(host); len(left) > 0 {
 		y.violated("outage", "doctor still reports %+v", left)
 	}
 	return nil
 }
 
 func (y *year) followHint(host, hint string) {
-	if match := replaceVoterHint.FindStringSubmatch(hint); match != nil {
+	if match := sim.ReplaceVoterHint.FindStringSubmatch(hint); match != nil {
 		other := slices.IndexFunc(yearHosts, func(name string) bool { return !slices.Contains(y.voters(), name) })
 		y.pass(20 * time.Second) // until the other voters have a leader
 		if err := y.replace([]string{match[1], yearHosts[other]}); err != nil {
@@ -109,6 +110,6 @@ func (y *year) followHint(host, hint string) {
 		y.violated("outage", "%s gives no usable hint: %q", host, hint)
 		return
 	}
-	join := func(ctx context.Context, c *client.Client) error { return y.joinWithNewToken(ctx, c, host, "") }
+	join := func(ctx context.Context, c *client.Client) error { return y.TryJoinWithNewToken(ctx, c, host, "") }
 	y.insist("join with a new token", func() error { return y.as(admin, join) })
 }

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The faults of the year simulation, and the recovery from them.
 
@@ -25,6 +25,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/voters"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 )
 
@@ -33,14 +34,14 @@ var yearFaults = []action{
 	{name: "boot", weight: 5, do: (*year).bootAll, always: true},
 	{name: "reboot", weight: 2, arguments: anyHost, do: disturbing((*year).reboot)},
 	{name: "isolate", weight: 3, arguments: anyHost, do: disturbing(func(y *year, args []string) error {
-		y.net.Isolate(y.hosts[args[0]])
+		y.Net.Isolate(y.Hosts[args[0]])
 		return nil
 	})},
 	{name: "cut", weight: 2, arguments: anyHost + " " + anyHost, do: disturbing(func(y *year, args []string) error {
 		if args[0] == args[1] {
 			return errSkipped
 		}
-		y.net.CutOneWay(y.hosts[args[0]], y.hosts[args[1]])
+		y.Net.CutOneWay(y.Hosts[args[0]], y.Hosts[args[1]])
 		return nil
 	})},
 	{name: "fill", weight: 2, arguments: anyHost, do: disturbing((*year).fill)},
@@ -69,8 +70,8 @@ type diskImage struct {
 // image reads a host's disk while no goroutine runs.
 func (y *year) image(name string) diskImage {
 	synctest.Wait()
-	root, image := os.DirFS(y.data(name)), diskImage{files: map[string][]byte{}}
-	testcheck.NoError(y.t, fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
+	root, image := os.DirFS(y.DataDir(name)), diskImage{files: map[string][]byte{}}
+	testcheck.NoError(y.T, fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() {
 			image.dirs = append(image.dirs, path)
 		} else if err == nil && d.Type().IsRegular() {
@@ -82,18 +83,18 @@ func (y *year) image(name string) diskImage {
 }
 
 func (y *year) writeImage(name string, image diskImage) {
-	testcheck.NoError(y.t, y.resize(name, hostDisk))
-	old, err := filepath.Glob(y.data(name + "/*"))
+	testcheck.NoError(y.T, y.resize(name, hostDisk))
+	old, err := filepath.Glob(y.DataDir(name + "/*"))
 	for _, path := range old {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	for _, path := range image.dirs {
-		err = errors.Join(err, os.MkdirAll(y.data(name+"/"+path), 0o700))
+		err = errors.Join(err, os.MkdirAll(y.DataDir(name+"/"+path), 0o700))
 	}
 	for path, content := range image.files {
-		err = errors.Join(err, os.WriteFile(y.data(name+"/"+path), content, 0o600))
+		err = errors.Join(err, os.WriteFile(y.DataDir(name+"/"+path), content, 0o600))
 	}
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 }
 
 // powerOff undoes what the agent writes while it stops. The journal also loses what was not synced.
@@ -104,15 +105,13 @@ func (y *year) powerOff(args []string) error {
 	m.off, m.downByFleet = true, false
 	y.world.Unlock()
 	m.newBoot()
-	if m.wentDown(); y.nodes[name] == nil {
+	if m.wentDown(); y.Nodes[name] == nil {
 		return nil
 	}
-	y.mu.Lock()
-	if synced, ok := y.crashState.synced[name]; ok {
+	if synced, ok := y.SyncedJournalSize(name); ok {
 		image.files["journal"] = image.files["journal"][:min(int64(len(image.files["journal"])), synced)]
 	}
-	y.mu.Unlock()
-	y.crash(name)
+	y.Crash(name)
 	if y.writeImage(name, image); full {
 		return y.fill(args)
 	}
@@ -122,14 +121,14 @@ func (y *year) powerOff(args []string) error {
 func (y *year) bootAll([]string) error {
 	y.world.Lock()
 	defer y.world.Unlock()
-	for name := range y.hosts {
+	for name := range y.Hosts {
 		y.machines[name].off = false
 	}
 	return nil
 }
 
 func (y *year) reboot(args []string) error {
-	if y.nodes[args[0]] == nil {
+	if y.Nodes[args[0]] == nil {
 		return errSkipped
 	}
 	y.stopAgent(args[0], bootTime)
@@ -138,11 +137,11 @@ func (y *year) reboot(args []string) error {
 }
 
 func (y *year) resize(name, options string) error {
-	return syscall.Mount("disk", y.data(name), "tmpfs", syscall.MS_REMOUNT, options)
+	return syscall.Mount("disk", y.DataDir(name), "tmpfs", syscall.MS_REMOUNT, options)
 }
 
 func (y *year) diskSpace(name string) (s syscall.Statfs_t) {
-	testcheck.NoError(y.t, syscall.Statfs(y.data(name), &s))
+	testcheck.NoError(y.T, syscall.Statfs(y.DataDir(name), &s))
 	return s
 }
 
@@ -154,8 +153,8 @@ func (y *year) fill(args []string) error {
 }
 
 func (y *year) setClocks() {
-	for name := range y.hosts {
-		y.skew(name, time.Until(y.now()))
+	for name := range y.Hosts {
+		y.SetSkew(name, time.Until(y.Now()))
 	}
 }
 
@@ -163,20 +162,20 @@ func (y *year) setClocks() {
 func (y *year) skewOne(args []string) error {
 	by, err := time.ParseDuration(args[1])
 	y.setClocks()
-	y.skew(args[0], time.Until(y.now())+by)
+	y.SetSkew(args[0], time.Until(y.Now())+by)
 	return err
 }
 
 // startClone boots a copy of a host's disk on another machine.
 func (y *year) startClone(args []string) error {
-	if y.hosts["copy"] != nil {
+	if y.Hosts["copy"] != nil {
 		return errSkipped
 	}
-	y.newDisk(y.data("copy"))
+	y.PrepareDisk(y.DataDir("copy"))
 	y.writeImage("copy", y.image(args[0]))
-	y.editMachine("copy", otherMachine)
-	y.hosts["copy"], y.levels["copy"] = y.net.Host(fmt.Sprint("10.0.1.", len(y.machines))), y.levels[args[0]]
-	y.skew("copy", time.Until(y.now()))
+	y.EditMachine("copy", sim.MovedToAnotherMachine)
+	y.Hosts["copy"], y.Levels["copy"] = y.Net.Host(fmt.Sprint("10.0.1.", len(y.machines))), y.Levels[args[0]]
+	y.SetSkew("copy", time.Until(y.Now()))
 	y.world.Lock()
 	defer y.world.Unlock()
 	original, m := y.machines[args[0]], newMachine(y, "copy")
@@ -190,17 +189,17 @@ func (y *year) startClone(args []string) error {
 
 // heal ends all faults, except that hosts stay off.
 func (y *year) heal([]string) (err error) {
-	y.net.HealAll()
+	y.Net.HealAll()
 	y.setClocks()
-	if y.hosts["copy"] != nil {
+	if y.Hosts["copy"] != nil {
 		err = y.powerOff([]string{"copy"})
-		delete(y.hosts, "copy")
+		delete(y.Hosts, "copy")
 		y.world.Lock()
 		y.machines["copy "+y.newToken()] = y.machines["copy"] // its runs still count
 		delete(y.machines, "copy")
 		y.world.Unlock()
 	}
-	for name := range y.hosts {
+	for name := range y.Hosts {
 		err = errors.Join(err, y.resize(name, hostDisk))
 	}
 	return err
@@ -208,24 +207,24 @@ func (y *year) heal([]string) (err error) {
 
 func (y *year) takeBackup([]string) error {
 	if y.lastBackup == nil { // the root key goes into the safe with the first backup
-		testcheck.NoError(y.t, y.copyKeyToSafe(nil))
+		testcheck.NoError(y.T, y.copyKeyToSafe(nil))
 	}
 
 	key, err := age.GenerateX25519Identity()
-	testcheck.NoError(y.t, err)
-	path := filepath.Join(y.dir, y.newToken()+".backup")
+	testcheck.NoError(y.T, err)
+	path := filepath.Join(y.Dir, y.newToken()+".backup")
 	if err := y.as(admin, func(ctx context.Context, c *client.Client) error {
-		_, err := backups.Create(ctx, c, y.cred, path, backups.Extras{}, []age.Recipient{key.Recipient()}, y.now())
+		_, err := backups.Create(ctx, c, y.Credential, path, backups.Extras{}, []age.Recipient{key.Recipient()}, y.Now())
 		return err
 	}); err != nil {
 		return err
 	}
 	file, err := os.ReadFile(path)
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 	if y.lastBackup, err = backup.Read(bytes.NewReader(file), key); err != nil {
 		y.violated("lost", "the backup cannot be read: %v", err)
 	}
-	y.backedUp = y.model.save(y.now())
+	y.backedUp = y.model.save(y.Now())
 	return nil
 }
 
@@ -238,8 +237,8 @@ func (y *year) rebuild(on string, begin func() error) error {
 	for _, name := range append(y.voters(), on) {
 		err = errors.Join(err, y.powerOff([]string{name}))
 	}
-	testcheck.NoError(y.t, err)
-	delete(y.levels, on) // this release restores
+	testcheck.NoError(y.T, err)
+	delete(y.Levels, on) // this release restores
 	y.disturbed = true
 	if err := begin(); err != nil {
 		y.violated("outage", "the fleet cannot be rebuilt on %s: %v", on, err)
@@ -247,16 +246,16 @@ func (y *year) rebuild(on string, begin func() error) error {
 	}
 	for _, name := range yearHosts {
 		y.model.set("voter/"+name, map[bool]string{true: "yes"}[name == on])
-		if delete(y.levels, name); y.nodes[name] != nil && y.nodes[name].quorumRole.Level() < entry.MaxLevel {
+		if delete(y.Levels, name); y.Nodes[name] != nil && y.Nodes[name].QuorumRole.Level() < entry.MaxLevel {
 			y.stopAgent(name, 0)
 		}
 	}
 	y.world.Lock()
-	y.machines[on].off, y.rebuilt = false, y.now()
+	y.machines[on].off, y.rebuilt = false, y.Now()
 	y.world.Unlock()
 	y.pass(15 * time.Second)
 	y.insist("write on the new voter", y.writeAfterRebuild)
-	testcheck.NoError(y.t, y.bootAll(nil))
+	testcheck.NoError(y.T, y.bootAll(nil))
 	y.disturbed = false
 	y.insist("add voters", func() error { return y.addTwoVoters(on) })
 	return nil
@@ -281,7 +280,7 @@ func (y *year) addTwoVoters(first string) error {
 // insist repeats what must succeed on a healthy fleet.
 func (y *year) insist(what string, do func() error) {
 	var err error
-	for end := time.Now().Add(3 * time.Minute); time.Now().Before(end) && !y.t.Failed(); {
+	for end := time.Now().Add(3 * time.Minute); time.Now().Before(end) && !y.T.Failed(); {
 		y.pass(5 * time.Second)
 		if err = do(); err == nil {
 			return
@@ -298,11 +297,11 @@ func (y *year) restoreBackup(args []string) error {
 	}
 	on := args[0]
 	return y.rebuild(on, func() error {
-		testcheck.NoError(y.t, os.RemoveAll(y.data(on+"/quorum")))
-		o := enrollment.RestoreOptions{Backup: y.lastBackup, DataDir: y.data(on), Now: y.now, Dial: y.hosts[on].DialContext}
-		o.File, o.Root = y.rootKey()
+		testcheck.NoError(y.T, os.RemoveAll(y.DataDir(on+"/quorum")))
+		o := enrollment.RestoreOptions{Backup: y.lastBackup, DataDir: y.DataDir(on), Now: y.Now, Dial: y.Hosts[on].DialContext}
+		o.File, o.Root = y.RootKey()
 		o.Confirm = func(r *enrollment.Recoverable) error { r.AutomationPaused = args[1] == "paused"; return nil }
-		r, err := enrollment.RestoreFleet(y.t.Context(), o)
+		r, err := enrollment.RestoreFleet(y.T.Context(), o)
 		if err != nil {
 			return err
 		}
@@ -318,9 +317,9 @@ func (y *year) recoverQuorum(args []string) error {
 	}
 	return y.rebuild(args[0], func() error {
 		y.model.restore(y.model.save(y.lastSync))
-		_, err := y.recover(args[0], false)
+		_, err := y.TryRecover(args[0], false)
 		if err != nil && strings.Contains(err.Error(), "this host is out of date") { // it missed a change of the voters
-			_, err = y.recover(args[0], true)
+			_, err = y.TryRecover(args[0], true)
 		}
 		return err
 	})

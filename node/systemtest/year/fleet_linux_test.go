@@ -1,4 +1,4 @@
-package node
+package year
 
 // The fleet of the year simulation, its service manager and the passing of time.
 
@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
@@ -23,6 +24,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/entry"
 )
@@ -56,7 +58,7 @@ type action struct {
 // A year is a fleet with simulated machines, and its model. Only the fields below world are used
 // by the hosts' goroutines.
 type year struct {
-	*windowFleet
+	*sim.Fleet
 	model *model
 
 	keys      map[string][]identity.PrivateKey // by person, newest first; a restore can bring back an older one
@@ -85,24 +87,24 @@ func runYear(t *testing.T, steps []yearStep) {
 		keys: map[string][]identity.PrivateKey{}, machines: map[string]*simulatedMachine{}, jobs: map[string]*job{}, starts: map[string]int{},
 		ranKinds: map[jobKind]int{},
 	}
-	o := simulationOptions{levels: map[string]uint32{}, config: y.configure, parts: y.detach, newDisk: mountDisk(t)}
+	o := sim.Options{Levels: map[string]uint32{}, Configure: y.configure, Parts: y.detach, PrepareDisk: mountDisk(t)}
 	for _, name := range yearHosts {
 		y.machines[name] = newMachine(y, name)
 		if len(steps) > 0 && steps[0][0] == previousRelease {
-			o.levels[name] = entry.MaxLevel - 1
+			o.Levels[name] = entry.MaxLevel - 1
 		}
 	}
-	y.windowFleet = &windowFleet{newSimulationWith(t, 3, 3, o), time.Now().Truncate(oneDay)}
-	defer y.stopAll()
-	y.model = &model{now: y.now, facts: map[string][]fact{}}
-	y.keys[admin] = []identity.PrivateKey{y.cred.Key}
+	y.Fleet = sim.NewWith(t, 3, 3, o)
+	defer y.StopAll()
+	y.model = &model{now: y.Now, facts: map[string][]fact{}}
+	y.keys[admin] = []identity.PrivateKey{y.Credential.Key}
 	y.populate()
 	actions, done := slices.Concat(operations, yearFaults, yearDamage, passing), 0
 	for i, s := range append(steps, yearStep{"audit"}) {
 		if t.Failed() {
 			return
 		}
-		fmt.Printf("STEP %d %s %s\n", i+1, y.now().Format("Jan 02 15:04:05"), strings.Join(s, " "))
+		fmt.Printf("STEP %d %s %s\n", i+1, y.Now().Format("Jan 02 15:04:05"), strings.Join(s, " "))
 		if s[0] == previousRelease {
 			continue
 		}
@@ -116,7 +118,7 @@ func runYear(t *testing.T, steps []yearStep) {
 	}
 	y.world.Lock()
 	defer y.world.Unlock()
-	fmt.Printf("SUMMARY %d days, %d steps done, processes %v\n", y.now().Sub(y.midnight)/oneDay, done, y.ranKinds)
+	fmt.Printf("SUMMARY %d days, %d steps done, processes %v\n", y.Now().Sub(y.Midnight)/sim.Day, done, y.ranKinds)
 }
 
 // mountDisk returns a function that puts a directory on a disk of its own.
@@ -128,35 +130,35 @@ func mountDisk(t *testing.T) func(dir string) {
 }
 
 func (y *year) populate() {
-	y.advanceClocks(12 * time.Hour)
+	y.AdvanceClocks(12 * time.Hour)
 	y.pass(15 * time.Second)
 	for _, name := range yearHosts[:3] {
 		y.model.set("voter/"+name, "yes")
 	}
 	for i, name := range yearHosts {
-		testcheck.NoError(y.t, y.label([]string{name, []string{"a", "b"}[i%2]}))
+		testcheck.NoError(y.T, y.label([]string{name, []string{"a", "b"}[i%2]}))
 		if slices.Contains(dbCluster, name) {
-			testcheck.NoError(y.t, errors.Join(y.tag(name, fleet.ClusterLabel, "db"), y.tag(name, fleet.MaxDownLabel, "1")))
+			testcheck.NoError(y.T, errors.Join(y.tag(name, fleet.ClusterLabel, "db"), y.tag(name, fleet.MaxDownLabel, "1")))
 		}
 	}
 	for _, grant := range [][]string{{"alice", "all"}, {"bob", "a"}, {approver, "all"}} {
-		testcheck.NoError(y.t, errors.Join(y.grant(grant), y.hire(grant)))
+		testcheck.NoError(y.T, errors.Join(y.grant(grant), y.hire(grant)))
 	}
-	y.audited, y.lastSync = y.now(), y.now()
+	y.audited, y.lastSync = y.Now(), y.Now()
 }
 
-func (y *year) configure(name string, c *Config) {
+func (y *year) configure(name string, c *node.Config) {
 	m := y.machine(name)
-	c.Starter, c.bootSystem, c.Restart = m.start, m, true
+	c.Starter, c.Simulation.BootSystem, c.Restart = m.start, m, true
 	c.Inventory = filepath.Join(c.DataDir, "no-custom-inventory")
 	c.Settings = map[string]string{"machine": name}
 }
 
 // detach replaces the parts that would use the real machine.
-func (y *year) detach(n *Node) []part.Named {
-	n.patches.Listen = func(string, pkgshare.Serve) (func() error, error) { return func() error { return nil }, nil }
-	n.inventory.Keep(inventoryspec.AssociationType)
-	n.inventory.Add(y.machine(n.cfg.Settings["machine"]))
+func (y *year) detach(n *sim.Node) []part.Named {
+	n.Patches.Listen = func(string, pkgshare.Serve) (func() error, error) { return func() error { return nil }, nil }
+	n.Inventory.Keep(inventoryspec.AssociationType)
+	n.Inventory.Add(y.machine(n.Config.Settings["machine"]))
 	return nil
 }
 
@@ -168,17 +170,17 @@ func (y *year) machine(name string) *simulatedMachine {
 
 // violated fails the test. check names the guarantee.
 func (y *year) violated(check, format string, args ...any) {
-	y.t.Errorf("VIOLATION %s: %s", check, fmt.Sprintf(format, args...))
+	y.T.Errorf("VIOLATION %s: %s", check, fmt.Sprintf(format, args...))
 }
 
 // as calls the API as a person, with a new client that remembers the newest trust.json, like the CLI.
 func (y *year) as(who string, do func(ctx context.Context, c *client.Client) error) (err error) {
-	cred := y.cred
+	cred := y.Credential
 	cred.Operator, cred.Addresses = fleet.OperatorName(who), nil
 	for _, name := range y.voters() {
-		cred.Addresses = append(cred.Addresses, y.addr(name))
+		cred.Addresses = append(cred.Addresses, y.Address(name))
 	}
-	ctx, cancel := context.WithTimeout(y.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(y.T.Context(), 2*time.Minute)
 	defer cancel()
 	if y.disturbed { // waiting for a quorum that cannot return costs CPU time
 		ctx, cancel = context.WithTimeout(ctx, 8*time.Second)
@@ -187,7 +189,7 @@ func (y *year) as(who string, do func(ctx context.Context, c *client.Client) err
 	for _, cred.Key = range y.keys[who] {
 		var c *client.Client
 		if c, err = client.Open(ctx, cred, client.Options{
-			Dial: y.host.DialContext, Now: y.now, SeenTrust: y.seenTrust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { y.seenTrust = t.Raw() },
+			Dial: y.OperatorHost.DialContext, Now: y.Now, SeenTrust: y.seenTrust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { y.seenTrust = t.Raw() },
 		}); err == nil {
 			err = do(ctx, c)
 			c.Close()
@@ -199,15 +201,15 @@ func (y *year) as(who string, do func(ctx context.Context, c *client.Client) err
 
 // voters returns the hosts that may be voters.
 func (y *year) voters() []string {
-	return slices.DeleteFunc(slices.Clone(yearHosts), func(name string) bool { return !y.model.may("voter/"+name, "yes", y.now()) })
+	return slices.DeleteFunc(slices.Clone(yearHosts), func(name string) bool { return !y.model.may("voter/"+name, "yes", y.Now()) })
 }
 
 const tick = 500 * time.Millisecond
 
 // pass lets time pass, while the service managers restart agents and reboot machines.
 func (y *year) pass(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end) && !y.t.Failed(); time.Sleep(tick) {
-		for _, name := range slices.Sorted(maps.Keys(y.hosts)) {
+	for end := time.Now().Add(d); time.Now().Before(end) && !y.T.Failed(); time.Sleep(tick) {
+		for _, name := range slices.Sorted(maps.Keys(y.Hosts)) {
 			y.supervise(y.machine(name))
 		}
 	}
@@ -219,15 +221,15 @@ func (y *year) supervise(m *simulatedMachine) {
 	y.world.Lock()
 	shutdown, off := m.shutdown, m.off
 	y.world.Unlock()
-	switch n := y.nodes[m.name]; {
+	switch n := y.Nodes[m.name]; {
 	case shutdown && n != nil:
 		y.stopAgent(m.name, bootTime)
 		m.newBoot()
 	case n != nil && n.Err() != nil:
-		y.stopAgent(m.name, restartDelay)
+		y.stopAgent(m.name, sim.RestartDelay)
 	case n == nil && !off && !time.Now().Before(m.startAt):
-		if err := y.tryStart(m.name); err != nil {
-			m.startAt, m.startErr = time.Now().Add(restartDelay), err
+		if err := y.TryStart(m.name); err != nil {
+			m.startAt, m.startErr = time.Now().Add(sim.RestartDelay), err
 			return
 		}
 		y.world.Lock()
@@ -238,23 +240,23 @@ func (y *year) supervise(m *simulatedMachine) {
 
 // stopAgent stops an agent in good order. The service manager starts it after a delay.
 func (y *year) stopAgent(name string, delay time.Duration) {
-	m, n := y.machine(name), y.nodes[name]
+	m, n := y.machine(name), y.Nodes[name]
 	m.wentDown()
-	if err := n.Stop(y.t.Context()); err != nil {
+	if err := n.Stop(y.T.Context()); err != nil {
 		y.violated("outage", "%s: %v", name, err)
 	}
-	y.gone(name)
-	y.hosts[name].Kill()
+	y.Forget(name)
+	y.Hosts[name].Kill()
 	m.startAt = time.Now().Add(delay)
 }
 
 // settle waits until no machine has worked or rebooted for a while, but at most some minutes.
 func (y *year) settle([]string) error {
-	for quiet, end := 0, time.Now().Add(4*time.Minute); quiet < 6 && time.Now().Before(end) && !y.t.Failed(); quiet++ {
+	for quiet, end := 0, time.Now().Add(4*time.Minute); quiet < 6 && time.Now().Before(end) && !y.T.Failed(); quiet++ {
 		y.pass(time.Second)
 		y.world.Lock()
 		for _, m := range y.machines {
-			if m.active > 0 || m.downByFleet && !m.off || y.nodes[m.name] != nil && y.prepares(m.name) {
+			if m.active > 0 || m.downByFleet && !m.off || y.Nodes[m.name] != nil && y.prepares(m.name) {
 				quiet = 0
 			}
 		}
@@ -266,15 +268,15 @@ func (y *year) settle([]string) error {
 // prepares reports whether a command has its directory on a host. A patch step then asks the
 // voters for its snapshot before it has a process, which takes a while on an isolated host.
 func (y *year) prepares(name string) bool {
-	entries, err := os.ReadDir(y.data(name + "/work"))
-	testcheck.NoError(y.t, err)
+	entries, err := os.ReadDir(y.DataDir(name + "/work"))
+	testcheck.NoError(y.T, err)
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.IsDir() && !strings.HasPrefix(e.Name(), "local-") })
 }
 
 // leap sets all clocks forward, because simulating idle time is expensive.
 func (y *year) leap(to time.Time) error {
 	err := y.settle(nil)
-	y.jumpTo(to)
+	y.JumpTo(to)
 	y.pass(16 * time.Second)
 	y.renewReports()
 	return err
@@ -282,13 +284,13 @@ func (y *year) leap(to time.Time) error {
 
 // renewReports replaces the inventory's timer, which a change of the clock does not advance.
 func (y *year) renewReports() {
-	for _, n := range y.nodes {
-		n.inventory.Refresh()
+	for _, n := range y.Nodes {
+		n.Inventory.Refresh()
 	}
 }
 
 // nightOf returns the time of the windows' scheduled run that is closest to t.
-func nightOf(t time.Time) time.Time { return t.Add(-2 * time.Hour).Round(oneDay).Add(2 * time.Hour) }
+func nightOf(t time.Time) time.Time { return t.Add(-2 * time.Hour).Round(sim.Day).Add(2 * time.Hour) }
 
 var passing = []action{
 	{"wait", 10, "1s|2s|5s|20s", func(y *year, args []string) error {
@@ -298,11 +300,11 @@ var passing = []action{
 	}, true},
 	{"settle", 1, "", (*year).settle, false},
 	{"night", 5, "", func(y *year, _ []string) error {
-		return y.leap(nightOf(y.now().Add(13 * time.Hour)).Add(-15 * time.Second))
+		return y.leap(nightOf(y.Now().Add(13 * time.Hour)).Add(-15 * time.Second))
 	}, true},
 	{"days", 4, "1|2|5|12|40", func(y *year, args []string) error {
 		d, err := time.ParseDuration(args[0] + "h")
-		return errors.Join(err, y.leap(y.now().Truncate(oneDay).Add(24*d+12*time.Hour)))
+		return errors.Join(err, y.leap(y.Now().Truncate(sim.Day).Add(24*d+12*time.Hour)))
 	}, true},
 	{"audit", 5, "", (*year).audit, true},
 }

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The machines of the year simulation. They run jobs and install patches, and check each
 // process against the model before it starts.
@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/process"
@@ -129,7 +130,7 @@ func (m *simulatedMachine) start(ctx context.Context, spec process.Spec) (proces
 	}
 	r := m.begin(strings.TrimSpace(string(text)), string(receiver.CommandOf(spec.Env)))
 	j := r.job
-	if !m.work(ctx, map[bool]time.Duration{false: runTime, true: 25 * time.Second}[j.mode == "slow"]) {
+	if !m.work(ctx, map[bool]time.Duration{false: sim.RunTime, true: 25 * time.Second}[j.mode == "slow"]) {
 		return killed, nil
 	}
 	changes := j.kind != associationJob || m.files[j.name] != j.token
@@ -175,7 +176,7 @@ func (m *simulatedMachine) checkOthersAreUp(group string, members []string, drai
 
 // begin checks that a job may start now, and returns its run.
 func (m *simulatedMachine) begin(token, command string) *jobRun {
-	y, j, now := m.y, m.y.jobs[token], m.y.now()
+	y, j, now := m.y, m.y.jobs[token], m.y.Now()
 	for _, r := range m.runs {
 		if r.command == command && (r.rebooting && r.boot != m.boot || j.kind == patchJob || j.mode == "patch") { // it continues
 			r.rebooting = false
@@ -265,7 +266,7 @@ func (m *simulatedMachine) patch(ctx context.Context, spec process.Spec, order [
 				m.checkOthersAreUp("its cluster", dbCluster, true)
 			}
 		}
-		if m.work(ctx, runTime) {
+		if m.work(ctx, sim.RunTime) {
 			m.level, r.rebooting = offered, true
 			return process.Exit{Code: 194}, nil
 		}
@@ -277,7 +278,7 @@ func (m *simulatedMachine) patch(ctx context.Context, spec process.Spec, order [
 	if err := save(nil); err != nil {
 		return process.Exit{Code: 1}, nil //nolint:nilerr // the disk is full
 	}
-	now := m.y.now().UTC().Truncate(time.Second)
+	now := m.y.Now().UTC().Truncate(time.Second)
 	m.summary = []inventoryspec.PatchSummary{{
 		Product: "Debian12", ScanFormat: inventoryspec.N(2), OperationType: o.Operation, ExecutionId: o.Command, OperationStartTime: now, OperationEndTime: now,
 		MissingCount: inventoryspec.N(max(0, offered-m.level)),

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The model of the year simulation knows only what operators asked for, and what was acknowledged.
 

@@ -1,4 +1,4 @@
-package node
+package year
 
 // What people do in the year simulation. They use the operator library, as the CLI does.
 
@@ -30,6 +30,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/voters"
 	"fleet/node/operator/windows"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/patchspec"
@@ -91,7 +92,7 @@ func (y *year) newToken() string {
 
 // newJob takes the person, the zone and the mode as its arguments.
 func (y *year) newJob(kind jobKind, name string, args ...string) *job {
-	j := &job{token: y.newToken(), kind: kind, name: name, who: args[0], zone: args[1], mode: args[2], sent: y.now()}
+	j := &job{token: y.newToken(), kind: kind, name: name, who: args[0], zone: args[1], mode: args[2], sent: y.Now()}
 	y.world.Lock()
 	defer y.world.Unlock()
 	y.jobs[j.token] = j
@@ -174,14 +175,14 @@ func (y *year) publish([]string) error {
 func (y *year) snapshot([]string) error {
 	name := fmt.Sprint("level", y.mirror)
 	content := []byte(name)
-	path := filepath.Join(y.dir, fleet.Sum(content).String())
+	path := filepath.Join(y.Dir, fleet.Sum(content).String())
 	manifest := fileset.NewManifest([]fileset.Entry{{Name: "kernel", File: fileset.File{SHA256: filepath.Base(path), Size: int64(len(content))}}})
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
-		s, err := snapshots.Begin(ctx, c, name, snapshots.Options{MaxAgeDays: 999, Transfer: stores.Transfer{Dial: y.host.DialContext, Now: y.now, Progress: func(string) {}}})
+		s, err := snapshots.Begin(ctx, c, name, snapshots.Options{MaxAgeDays: 999, Transfer: stores.Transfer{Dial: y.OperatorHost.DialContext, Now: y.Now, Progress: func(string) {}}})
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(os.WriteFile(path, content, 0o600), s.Describe(fleet.Sum(manifest.Encode()).String(), manifest.Size(), y.midnight, nil, "a test")); err != nil {
+		if err := cmp.Or(os.WriteFile(path, content, 0o600), s.Describe(fleet.Sum(manifest.Encode()).String(), manifest.Size(), y.Midnight, nil, "a test")); err != nil {
 			return err
 		}
 		if err := s.Upload(ctx, manifest, []string{path}); err != nil {
@@ -191,7 +192,7 @@ func (y *year) snapshot([]string) error {
 			return err
 		}
 		return y.model.write("snapshot", name, func() error {
-			_, _, err := snapshots.Label(ctx, c, name, []string{"prod"}, false, y.now())
+			_, _, err := snapshots.Label(ctx, c, name, []string{"prod"}, false, y.Now())
 			return err
 		})
 	})
@@ -203,11 +204,11 @@ func (y *year) window(args []string) error {
 	if j.mode == "patch" {
 		task = fleet.WindowTask{Name: "task", Patch: fleet.PatchInstall, Parameters: map[string][]string{"Before": {j.token}}, MaxConcurrency: "3"}
 	}
-	w := &fleet.Window{Description: j.token, Schedule: nightly, Duration: "1h", Cutoff: "30m", Targets: j.targets(), Tasks: []fleet.WindowTask{task}}
+	w := &fleet.Window{Description: j.token, Schedule: sim.Nightly, Duration: "1h", Cutoff: "30m", Targets: j.targets(), Tasks: []fleet.WindowTask{task}}
 	return y.change(j.who, "definition/"+j.name, j.token, func(ctx context.Context, c *client.Client) error {
 		_, err := windows.Resolve(ctx, c, w)
 		if err == nil {
-			_, err = windows.Put(ctx, c, j.name, w, "", y.now())
+			_, err = windows.Put(ctx, c, j.name, w, "", y.Now())
 		}
 		return err
 	})
@@ -215,7 +216,7 @@ func (y *year) window(args []string) error {
 
 func (y *year) startWindow(args []string) error {
 	y.world.Lock()
-	y.starts[args[0]+nightOf(y.now()).String()]++
+	y.starts[args[0]+nightOf(y.Now()).String()]++
 	y.world.Unlock()
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
 		_, err := windows.Start(ctx, c, args[0], false)
@@ -229,7 +230,7 @@ func (y *year) putAssociation(j *job, schedule string) error {
 		MaxConcurrency: "3",
 	}
 	return y.change(j.who, "definition/"+j.name, j.token, func(ctx context.Context, c *client.Client) error {
-		_, err := associations.Resolve(ctx, c, definitions.Store(ctx, c), a, y.now())
+		_, err := associations.Resolve(ctx, c, definitions.Store(ctx, c), a, y.Now())
 		if err == nil {
 			_, err = associations.Put(ctx, c, j.name, a, "", false)
 		}
@@ -249,7 +250,7 @@ func (y *year) drift(args []string) error {
 	m := y.machine(args[0])
 	y.world.Lock()
 	defer y.world.Unlock()
-	m.files[args[1]], m.drifted[args[1]] = "edited", y.now()
+	m.files[args[1]], m.drifted[args[1]] = "edited", y.Now()
 	return nil
 }
 
@@ -261,7 +262,7 @@ func typeOfWork(name string) string {
 }
 
 func (y *year) setPaused(name, paused string) error {
-	if y.model.may("definition/"+name, "", y.now()) {
+	if y.model.may("definition/"+name, "", y.Now()) {
 		return errSkipped
 	}
 	return y.change(admin, "paused/"+name, paused, func(ctx context.Context, c *client.Client) error {
@@ -282,7 +283,7 @@ func (y *year) removeWork(args []string) error {
 
 func (y *year) freeze([]string) error {
 	return y.change(admin, "freeze", "yes", func(ctx context.Context, c *client.Client) error {
-		_, err := freezes.Put(ctx, c, "all", &fleet.Freeze{Periods: []fleet.FreezePeriod{{From: y.midnight, Until: y.midnight.AddDate(9, 0, 0)}}}, y.now())
+		_, err := freezes.Put(ctx, c, "all", &fleet.Freeze{Periods: []fleet.FreezePeriod{{From: y.Midnight, Until: y.Midnight.AddDate(9, 0, 0)}}}, y.Now())
 		return err
 	})
 }
@@ -293,7 +294,7 @@ func (y *year) thaw([]string) error { return y.removeDefinition("freeze", fleet.
 func (y *year) runbook(args []string) error {
 	j := y.newJob(runbookJob, "", args[0], args[1], "ok")
 	zones := strings.Replace(j.zone, "all", "a, b", 1)
-	book := RunbookOf("book-"+j.token, "{name: ask, action: 'aws:approve', inputs: {Approvers: ["+approver+"]}}",
+	book := sim.Runbook("book-"+j.token, "{name: ask, action: 'aws:approve', inputs: {Approvers: ["+approver+"]}}",
 		fmt.Sprintf("{name: job, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Targets: [{Key: 'tag:zone', Values: [%s]}], Parameters: {commands: [%s]}}}", zones, j.token))
 	return y.as(j.who, func(ctx context.Context, c *client.Client) error {
 		if _, err := runbooks.Put(ctx, c, runbooks.Draft{Name: book.Name, Content: book.Content}); err != nil {
@@ -330,7 +331,7 @@ func (y *year) answer(args []string) error {
 func (y *year) tag(host, key, value string) error {
 	return y.change(admin, key+"/"+host, value, func(ctx context.Context, c *client.Client) error {
 		return c.Call(ctx, "AddTagsToResource", ssm.AddTagsToResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(y.id(host)), Tags: []ssm.Tag{{Key: key, Value: value}},
+			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(y.ID(host)), Tags: []ssm.Tag{{Key: key, Value: value}},
 		}, nil)
 	})
 }
@@ -354,7 +355,7 @@ func (y *year) grant(args []string) error {
 
 func (y *year) hire(args []string) error {
 	who := args[0]
-	if !y.model.may("person/"+who, "", y.now()) {
+	if !y.model.may("person/"+who, "", y.Now()) {
 		return errSkipped
 	}
 	key, err := identity.GenerateKey()
@@ -382,8 +383,8 @@ func (y *year) parameter(name, typ string) error {
 // withRootKey loads what a change of the voters needs.
 func (y *year) withRootKey(do func(context.Context, *voters.Change) error) error {
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
-		change := &voters.Change{API: c, Now: y.now, Note: func(string) {}, Warn: func([]fleet.Warning) {}}
-		change.File, change.Root = y.rootKey()
+		change := &voters.Change{API: c, Now: y.Now, Note: func(string) {}, Warn: func([]fleet.Warning) {}}
+		change.File, change.Root = y.RootKey()
 		if err := change.Load(ctx); err != nil {
 			return err
 		}
@@ -410,16 +411,16 @@ func (y *year) rotate(args []string) error {
 	})
 }
 
-func (y *year) nextRootKey() string { return filepath.Join(y.dir, "next.key") }
+func (y *year) nextRootKey() string { return filepath.Join(y.Dir, "next.key") }
 
 // rotateRoot also finishes a rotation that was interrupted.
 func (y *year) rotateRoot() error {
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
 		change := &rootkeys.Change{
-			API: c, Now: y.now, Path: y.nextRootKey(), Warn: func([]fleet.Warning) {},
+			API: c, Now: y.Now, Path: y.nextRootKey(), Warn: func([]fleet.Warning) {},
 			Passphrase: func(bool) ([]byte, error) { return nil, nil }, Confirm: func(*rootkeys.Impact) error { return nil },
 		}
-		file, root := y.rootKey()
+		file, root := y.RootKey()
 		if _, err := change.Rotate(ctx, file, root); err != nil {
 			if strings.Contains(err.Error(), "requires feature level") { // the new key will never be used
 				return errors.Join(err, os.RemoveAll(change.Path))
@@ -432,7 +433,7 @@ func (y *year) rotateRoot() error {
 
 func (y *year) replace(args []string) error {
 	old, by := "voter/"+args[0], "voter/"+args[1]
-	if !y.model.holds(certainly, old, y.now(), is("yes")) || !y.model.holds(certainly, by, y.now(), is("")) {
+	if !y.model.holds(certainly, old, y.Now(), is("yes")) || !y.model.holds(certainly, by, y.Now(), is("")) {
 		return errSkipped
 	}
 	return y.withRootKey(func(ctx context.Context, r *voters.Change) error {
@@ -451,10 +452,10 @@ func (y *year) replace(args []string) error {
 
 // upgrade restarts an agent at the newest feature level.
 func (y *year) upgrade(args []string) error {
-	if y.nodes[args[0]] == nil {
+	if y.Nodes[args[0]] == nil {
 		return errSkipped
 	}
-	delete(y.levels, args[0])
+	delete(y.Levels, args[0])
 	y.stopAgent(args[0], 0)
 	y.pass(2 * time.Second)
 	return y.machine(args[0]).startErr

@@ -1,4 +1,4 @@
-package node
+package year
 
 // Restores in the year simulation that cannot learn of earlier ones.
 
@@ -14,15 +14,16 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/definition"
 )
 
 // safeKey is a copy of the root key that records nothing that is signed later.
-func (y *year) safeKey() string { return filepath.Join(y.dir, "safe.key") }
+func (y *year) safeKey() string { return filepath.Join(y.Dir, "safe.key") }
 
 func (y *year) copyKeyToSafe([]string) error {
-	current, _ := y.rootKey()
-	copyKeyFile(y.t, current.Path, y.safeKey())
+	current, _ := y.RootKey()
+	sim.CopyKeyFile(y.T, current.Path, y.safeKey())
 	return nil
 }
 
@@ -36,7 +37,7 @@ func (y *year) restoreInBlackout(args []string) error {
 	on := args[0]
 	return y.rebuild(on, func() error {
 		for _, name := range yearHosts {
-			testcheck.NoError(y.t, y.powerOff([]string{name}))
+			testcheck.NoError(y.T, y.powerOff([]string{name}))
 		}
 		y.model.restore(y.backedUp)
 
@@ -62,9 +63,9 @@ func (y *year) restoreFollowingHints(on string) (err error) {
 		err = y.restoreFromSafe(on)
 		switch hint := fleet.HintOf(err); {
 		case strings.Contains(hint, "move it away and restore again"):
-			testcheck.NoError(y.t, os.RemoveAll(y.data(on+"/quorum")))
+			testcheck.NoError(y.T, os.RemoveAll(y.DataDir(on+"/quorum")))
 		case strings.Contains(hint, `use the file that "fleet root-key rotate"`), errors.Is(err, errFormerKey):
-			testcheck.NoError(y.t, y.copyKeyToSafe(nil))
+			testcheck.NoError(y.T, y.copyKeyToSafe(nil))
 		default:
 			return err
 		}
@@ -73,25 +74,25 @@ func (y *year) restoreFollowingHints(on string) (err error) {
 }
 
 func (y *year) restoreFromSafe(on string) error {
-	borrowed := filepath.Join(y.dir, "borrowed.key")
-	copyKeyFile(y.t, y.safeKey(), borrowed)
+	borrowed := filepath.Join(y.Dir, "borrowed.key")
+	sim.CopyKeyFile(y.T, y.safeKey(), borrowed)
 	file, root, err := identity.OpenRootKeyFile(borrowed, nil)
-	testcheck.NoError(y.t, err)
+	testcheck.NoError(y.T, err)
 
 	confirm := func(*enrollment.Recoverable) error {
-		if _, current := y.rootKey(); current.Public() != root.Public() {
+		if _, current := y.RootKey(); current.Public() != root.Public() {
 			return errFormerKey
 		}
 		return nil
 	}
-	_, err = enrollment.RestoreFleet(y.t.Context(), enrollment.RestoreOptions{
-		DataDir: y.data(on),
+	_, err = enrollment.RestoreFleet(y.T.Context(), enrollment.RestoreOptions{
+		DataDir: y.DataDir(on),
 		Backup:  y.lastBackup,
 		Root:    root,
 		File:    file,
 		Confirm: confirm,
-		Now:     y.now,
-		Dial:    y.hosts[on].DialContext,
+		Now:     y.Now,
+		Dial:    y.Hosts[on].DialContext,
 	})
 	return err
 }

@@ -1,4 +1,4 @@
-package node
+package year
 
 // The year simulation runs months of mixed operations and faults, and compares the fleet with a
 // model. This file generates, runs and shortens the lists of steps; see docs/internals/reliability.md.
