@@ -9,7 +9,7 @@ FUZZTIME       ?= 60s
 LAB_RUN        ?= .
 BENCH          ?= .
 BENCHTIME      ?= 5s
-BENCH_PACKAGES ?= ./node ./node/devfleet ./node/feature/inventory ./node/feature/session ./node/gateway
+BENCH_PACKAGES ?= ./node/systemtest/loopback ./node/devfleet ./node/feature/inventory ./node/feature/session ./node/gateway
 
 # The linter is pinned, because other versions report different findings.
 LINT_VERSION := v2.12.2
@@ -227,8 +227,8 @@ endif
 .PHONY: test-faults-simulated
 test-faults-simulated: ## simulate those faults many times (KILLS=20 FAULTS=100 VOTERS=5); skipped with ROUNDS=1, as test-long covers it
 ifneq ($(ROUNDS),1)
-	FLEET_KILLS=$(KILLS) $(FAULTS_TEST) -run '^TestKillTable(Relay)?$$' ./node
-	FLEET_FAULTS=$(FAULTS) FLEET_VOTERS=$(VOTERS) $(FAULTS_TEST) -run '^TestHistories$$' ./node
+	FLEET_KILLS=$(KILLS) $(FAULTS_TEST) -run '^TestKillTable(Relay)?$$' ./node/systemtest/commands
+	FLEET_FAULTS=$(FAULTS) FLEET_VOTERS=$(VOTERS) $(FAULTS_TEST) -run '^TestHistories$$' ./node/systemtest/consensus
 endif
 
 .PHONY: test-faults-disks
@@ -266,7 +266,7 @@ check-planted: ## check that every deliberate bug still applies and compiles, wi
 
 .PHONY: test-year
 test-year: ## simulate months of mixed operations and faults (SEEDS=200 from SEED=1; about 40 minutes on 2 cores)
-	@FLEET_SEED=$(SEED) FLEET_SEEDS=$(or $(SEEDS),200) $(GOTEST) only -timeout 3h -v -run '^TestYear$$' ./node
+	@FLEET_SEED=$(SEED) FLEET_SEEDS=$(or $(SEEDS),200) $(GOTEST) only -timeout 3h -v -run '^TestYear$$' ./node/systemtest/year
 
 .PHONY: test-process
 test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPUT_MB=10240 of output
@@ -275,7 +275,7 @@ test-process: ## as root: kill each process tree ROUNDS=50 times, and read OUTPU
 
 .PHONY: test-scale
 test-scale: ## simulate 1,000 gossip members and a day-long partition, and run long flood and model tests (about half an hour on 2 cores)
-	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node ./node/devfleet ./node/command/dispatch ./raftfsm
+	FLEET_SCALE=1 $(GO) test -count=1 -p 1 -timeout 60m -v -run '^(TestLongPartition|TestScale.*|TestFlappingHost|TestFlood|TestPaceAgainstModel|TestDamagedSnapshots)$$' ./gossip ./node/systemtest/hosts ./node/devfleet ./node/command/dispatch ./raftfsm
 
 .PHONY: test-windows
 test-windows: build ## run the Windows tests under Wine, and a Windows host in a Linux fleet
@@ -312,7 +312,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 60s each; SHARD=1/3)
 	GO="$(GO)" FUZZTIME="$(FUZZTIME)" scripts/fuzz.sh
 
 .PHONY: bench
-bench: ## run Go benchmarks (BENCH=PATTERN BENCH_PACKAGES=./node)
+bench: ## run Go benchmarks (BENCH=PATTERN BENCH_PACKAGES=./node/gateway)
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout 60m $(BENCH_PACKAGES)
 
 .PHONY: bench-all
@@ -324,7 +324,7 @@ bench-all: ## run every command of docs/reference/performance.md in turn (root; 
 
 .PHONY: bench-console
 bench-console: $(WEB_MODULES) build ## measure the web console with a large fleet (HOSTS=10000 ROUNDS=5)
-	$(GO) test -c -o $(BIN)/largefleet ./node
+	$(GO) test -c -o $(BIN)/largefleet ./node/systemtest/loopback
 	cd $(WEB) && npx playwright test -c bench
 
 .PHONY: bench-copy
@@ -345,7 +345,7 @@ bench-idle: build ## measure an idle host in a fleet of 100 (root; about seven m
 
 .PHONY: bench-scale
 bench-scale: build ## measure three voters with thousands of lightweight hosts (HOSTS="1000 10000"; Linux, the AWS CLI, 20 GB of memory, 30 to 60 minutes on 2 cores)
-	$(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime 1x -timeout 0 ./node -scale-binary $(or $(FLEET),$(BIN)/fleet) -scale-hosts '$(or $(HOSTS),1000 10000)'
+	$(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime 1x -timeout 0 ./node/systemtest/loopback -scale-binary $(or $(FLEET),$(BIN)/fleet) -scale-hosts '$(or $(HOSTS),1000 10000)'
 
 .PHONY: bench-rivals
 bench-rivals: build ## compare fleet with ClusterShell, pdsh, ansible, serf and a bare server (root; TARGETS="100 200" ROUNDS=5)

@@ -50,7 +50,7 @@ reported() {
 # Prints each package that has tests, followed by its test files. The slowest start first.
 packages() {
 	"$go" list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{join .TestGoFiles " "}} {{join .XTestGoFiles " "}}{{end}}' \
-		./node/cli ./node ./node/devfleet ./node/command/runcmd ./node/feature/patch ./node/system/process ./raftfsm ./... | sed 's/^fleet/./'
+		./node/cli ./node/systemtest/... ./node/devfleet ./node/command/runcmd ./node/feature/patch ./node/system/process ./raftfsm ./... | sed 's/^fleet/./'
 }
 
 # Go relinks a test binary on every run unless -o keeps it. The names in one directory must

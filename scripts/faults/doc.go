@@ -1,5 +1,5 @@
 // Package faults kills and pauses real fleet processes at exact steps and checks the outcome.
-// Its tests mirror TestKillTable and TestHistories in package node, which run in simulation,
+// Its tests mirror TestKillTable and TestHistories in node/systemtest, which run in simulation,
 // but use a real kernel, disk and signals. They have the build tag "faults", use loopback
 // addresses, and run with "make test-faults".
 //

@@ -1,4 +1,4 @@
-// Starts the fleet of TestServeLargeFleet (node/largefleet_test.go), which says what is simulated.
+// Starts the fleet of TestServeLargeFleet (node/systemtest/loopback), which says what is simulated.
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
