@@ -18,6 +18,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 )
 
