@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/planted-lib.sh
 SEEDS=60
-PACKAGE=./node # has TestYear
+PACKAGE=./node/systemtest/year
 
 # check_year_bug BUG CHECK fails with a message if the mutation test could not run as intended.
 check_year_bug() {
