@@ -82,4 +82,6 @@ type ChangeQuorumResult struct {
 	Voters       []NodeID `json:"Voters"`
 	Eligible     []NodeID `json:"Eligible,omitempty"`
 	TrustVersion uint32   `json:"TrustVersion"`
+
+	Warnings []Warning `json:"Warnings,omitempty"` // running work that the change has ended
 }

@@ -42,6 +42,7 @@ import (
 	"fleet/node/transport"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
+	"fleet/raftfsm/state"
 )
 
 func (v *Voter) openRaft() (*quorum.Quorum, error) {
@@ -98,6 +99,9 @@ func (v *Voter) buildControl() {
 		At:       v.cfg.At,
 		Farewell: v.trust.BroadcastTrust,
 		TakeOver: v.TakeOver,
+		HandOverRuns: func(ctx context.Context, next *identity.Trust, commit func() error) ([]*state.Execution, error) {
+			return v.scheduler.HandOver(ctx, next, commit) // the scheduler is built later
+		},
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return outputcopy.Send(ctx, v.Member.RPC, v.cfg.Disk.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},

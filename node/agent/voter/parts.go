@@ -25,7 +25,7 @@ import (
 )
 
 // quorumParts returns the parts that run while this host is a quorum member. It also sets
-// v.puller, v.assigner and v.Responder, so it must run before registerRPC.
+// v.puller, v.assigner, v.scheduler and v.Responder, so it must run before registerRPC.
 func (v *Voter) quorumParts() []part.Named {
 	var index inventory.Index = v.facts
 	if v.cfg.Index != nil {
@@ -36,6 +36,7 @@ func (v *Voter) quorumParts() []part.Named {
 	v.assigner = statemanager.NewAssigner(v)
 	v.Responder = v.newResponder()
 	scheduler, triggers := v.newScheduler()
+	v.scheduler = scheduler
 
 	return slices.Concat([]part.Named{
 		{Name: "audit trail", Part: v.audit},

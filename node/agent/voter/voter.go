@@ -38,6 +38,7 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/cluster/rootrecovery"
+	"fleet/node/cluster/scheduler"
 	"fleet/node/cluster/statewriter"
 	"fleet/node/command/archive"
 	"fleet/node/command/cosign"
@@ -127,6 +128,7 @@ type Voter struct {
 	Parts         []part.Named
 	Checks        *crosscheck.Checker
 	Backups       *backup.Scheduler
+	scheduler     *scheduler.Scheduler
 	copies        *outputcopy.Replicator
 	gossipKeys    *gossipkeys.Rotation
 	reach         *inboundprobe.Prober

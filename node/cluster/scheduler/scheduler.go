@@ -16,6 +16,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"fleet/node/command/engine"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -75,6 +77,9 @@ type Scheduler struct {
 	observe Observer
 	checked checkedWindows
 
+	// Each proposal holds one unit of proposing. HandOver holds them all, to keep the records from changing.
+	proposing *semaphore.Weighted
+
 	mu        sync.Mutex // guards obstacles
 	obstacles map[job]obstacle
 }
@@ -103,7 +108,7 @@ func (o obstacle) outlastsPatience() bool {
 
 // New returns the scheduler of a host.
 func New(host Host, observe Observer) *Scheduler {
-	return &Scheduler{host: host, observe: observe, obstacles: map[job]obstacle{}}
+	return &Scheduler{host: host, observe: observe, proposing: semaphore.NewWeighted(allProposals), obstacles: map[job]obstacle{}}
 }
 
 // Run does nothing: a follower only answers the leader.
@@ -203,6 +208,11 @@ func (s *Scheduler) attempt(ctx context.Context, j job, hosts *hostView) {
 
 // propose derives the next record of a job, if it has one, has it signed, and commits it.
 func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obstacle) error {
+	if err := s.proposing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.proposing.Release(1)
+
 	req := &rpc.DeriveRequest{
 		Execution:   j.execution,
 		Window:      j.window,
@@ -290,6 +300,7 @@ func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.Der
 	in.Window = req.Window
 	in.Association = req.Association
 	in.Parent = req.Parent
+	in.Repeat = req.Repeat
 	in.Time = req.Time
 	in.Stamp = req.Stamp
 	in.Index = req.Index

@@ -10,7 +10,8 @@ package statewriter
 //     for them, and a new trust.json.
 //  2. The leader installs the certificates, and adds each candidate to Raft as a non-voter (admit).
 //     A host that stays in this state is called eligible.
-//  3. When the candidates have the log, the leader commits trust.json (promote).
+//  3. When the candidates have the log, the future voters sign the records of running executions,
+//     and the leader commits trust.json (promote).
 //  4. The leader adds and removes Raft's voters one at a time (syncVoters). If that is interrupted,
 //     Reconcile finishes it.
 
@@ -119,8 +120,10 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 			return nil, err
 		}
 	}
+	var lost []*state.Execution
 	if changesTrust {
-		if err := c.promote(ctx, store, next); err != nil {
+		lost, err = c.promote(ctx, store, next)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -130,11 +133,12 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 			return nil, fmt.Errorf("remove %s from the quorum: %w", c.cfg.FSM.Store().NodeName(id), err)
 		}
 	}
-	return c.changeQuorumResult()
+	return c.changeQuorumResult(lost)
 }
 
-// changeQuorumResult encodes the current quorum as the response to ChangeQuorum.
-func (c *Control) changeQuorumResult() ([]byte, error) {
+// changeQuorumResult encodes the current quorum as the response to ChangeQuorum. lost are the executions
+// that the change has ended.
+func (c *Control) changeQuorumResult(lost []*state.Execution) ([]byte, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
@@ -150,6 +154,14 @@ func (c *Control) changeQuorumResult() ([]byte, error) {
 	}
 	slices.Sort(result.Voters)
 	slices.Sort(result.Eligible)
+
+	for _, e := range lost {
+		result.Warnings = append(result.Warnings, fleet.Warning{
+			Message: fmt.Sprintf("run %.8s of %s %s fails, because the new voters have not signed it",
+				e.ID, state.DefinitionNoun(e.Type), e.Name),
+			Remedy: "check what it left unfinished, and start it again",
+		})
+	}
 	return json.Marshal(result)
 }
 
@@ -273,8 +285,35 @@ func (c *Control) commitMarks(ctx context.Context, store *state.Store) error {
 	return err
 }
 
-// promote commits the new trust.json and updates Raft's voters to match.
-func (c *Control) promote(ctx context.Context, store *state.Store, next *identity.Trust) error {
+// promote commits the new trust.json and updates Raft's voters to match. It returns the executions that
+// this ends.
+func (c *Control) promote(ctx context.Context, store *state.Store, next *identity.Trust) (lost []*state.Execution, err error) {
+	if err := c.awaitNewVoters(ctx, next); err != nil {
+		return nil, err
+	}
+
+	// On a retry, trust.json may already be committed.
+	if next.Version != store.Trust().Version {
+		if err := c.copyLeavingVoterFiles(ctx, store.Trust(), next); err != nil {
+			return nil, err
+		}
+
+		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
+		// leader fails.
+		commit := func() error {
+			_, err := c.propose(ctx, &entry.Trust{Stamp: c.cfg.Now().UnixNano(), Trust: next.Raw()})
+			return err
+		}
+		lost, err = c.cfg.HandOverRuns(ctx, next, commit)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return lost, c.syncVoters(ctx, next)
+}
+
+// awaitNewVoters waits until the voters that next adds have the log.
+func (c *Control) awaitNewVoters(ctx context.Context, next *identity.Trust) error {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
 		return err
@@ -297,19 +336,7 @@ func (c *Control) promote(ctx context.Context, store *state.Store, next *identit
 			return err
 		}
 	}
-
-	// On a retry, trust.json may already be committed.
-	if next.Version != store.Trust().Version {
-		if err := c.copyLeavingVoterFiles(ctx, store.Trust(), next); err != nil {
-			return err
-		}
-		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
-		// leader fails.
-		if _, err := c.propose(ctx, &entry.Trust{Stamp: c.cfg.Now().UnixNano(), Trust: next.Raw()}); err != nil {
-			return err
-		}
-	}
-	return c.syncVoters(ctx, next)
+	return nil
 }
 
 // CertificateWarning is how long before a quorum certificate expires the warning starts.

@@ -76,6 +76,10 @@ type Config struct {
 	// TakeOver copies to this host what the other voters store outside the log.
 	TakeOver func(ctx context.Context) error
 
+	// HandOverRuns has the voters of next sign the running executions, and then calls commit. It returns those
+	// that they did not sign in time, which fail.
+	HandOverRuns func(ctx context.Context, next *identity.Trust, commit func() error) ([]*state.Execution, error)
+
 	// Clock returns nil while this host's clock agrees with the other voters'. Log timestamps
 	// never decrease, so one entry from a leader whose clock is days ahead would make all signed
 	// requests look expired for days.

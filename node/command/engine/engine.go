@@ -37,6 +37,9 @@ type Input struct {
 	Parent      string // the execution whose next child run to start
 	Trigger     *Triggered
 
+	// Repeat derives the record of Execution again without advancing it, so that other voters can sign it.
+	Repeat bool
+
 	Time  int64  // the wall clock, which drives schedules
 	Stamp int64  // fleet time, which drives commands and permissions
 	Index uint64 // a log index that the state covers
@@ -70,6 +73,9 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 	if row := v.Execution(in.Execution); row != nil {
 		if !row.Open() {
 			return nil, nil
+		}
+		if in.Repeat {
+			return r.repeatRecord(row), nil
 		}
 		before := forceRecord
 		if !r.needsSpareSignature(row) {
@@ -136,7 +142,21 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 	if bytes.Equal(before, wire.MustMarshal(&r.e)) {
 		return nil, nil
 	}
+	return r.entryOfRecord(), nil
+}
 
+// repeatRecord returns an entry that changes nothing in an execution but its Sequence. There is none for a
+// record that is not endorsed, because new signatures would make a forged one count.
+func (r *run) repeatRecord(row *state.Execution) *entry.Derive {
+	if r.Features() < entry.TrustLevel || !r.Endorsed(row) {
+		return nil
+	}
+	r.e = row.Execution
+	return r.entryOfRecord()
+}
+
+// entryOfRecord returns the entry with r.e as the execution's next record.
+func (r *run) entryOfRecord() *entry.Derive {
 	r.e.Sequence++
 	trust := r.Trust()
 	record := entry.Derived{
@@ -151,7 +171,7 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 	if r.effect != nil {
 		record.Effect = new(fleet.Sum(r.effect.Attestation.Statement))
 	}
-	return &entry.Derive{Record: record.Encode(), Command: r.command, Effect: r.effect}, nil
+	return &entry.Derive{Record: record.Encode(), Command: r.command, Effect: r.effect}
 }
 
 // resignAfter is how often a run that lacks a spare signature is signed again.

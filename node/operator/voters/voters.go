@@ -119,6 +119,9 @@ func (c *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (
 	if err := ops.ChangeQuorum.Call(ctx, c.API, *req, &done); err != nil {
 		return nil, err
 	}
+	if len(done.Warnings) > 0 {
+		c.Warn(done.Warnings)
+	}
 	if plan.Changes() {
 		c.Warn(NoteTrust(c.File, done.TrustVersion))
 	}

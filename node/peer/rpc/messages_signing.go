@@ -63,6 +63,9 @@ type DeriveRequest struct {
 	// A task with the parameter Like copies the package versions of some reference hosts. Unlike has
 	// "TASK REASON" for each task whose reference hosts are unusable.
 	Unlike []string `msgpack:"u,omitempty"`
+
+	// Repeat asks for the unchanged record of Execution, before a change of voters. It requires feature level 8.
+	Repeat bool `msgpack:"r,omitempty"`
 }
 
 // EventKey names an event that triggers a runbook. Each voter reads it from its own audit trail.

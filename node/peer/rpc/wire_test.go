@@ -209,6 +209,7 @@ func samples() []any {
 			Personal:  true,
 			Approval:  fleet.CommandApproval{ExecutionId: "request", Role: "web-sudo", ApprovedBy: "ann", Reason: "reason"},
 		}}},
+		&DeriveRequest{Execution: command, Repeat: true},
 	}
 }
 

@@ -1,0 +1,193 @@
+package node
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/voters"
+	"fleet/node/protocol/voterplan"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// An administrator changes the voters while a window, a rollout and a runbook are each in their first
+// step. All three still run their remaining steps, and succeed.
+func TestRunsOutlastAChangeOfVoters(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name   string
+		voters int
+		long   bool
+		change func(f *stateFleet, c *client.Client)
+	}{
+		{name: "one voter becomes three", voters: 1, change: func(f *stateFleet, c *client.Client) {
+			f.addVoters(c, 3)
+		}},
+		{name: "a dead voter is replaced", voters: 3, change: func(f *stateFleet, c *client.Client) {
+			dead := followerThatSigned(f)
+			f.crash(dead)
+			f.mustChange(c, f.replaceVoter(c, dead, "n4", false))
+		}},
+		{name: "the leader is replaced", voters: 3, long: true, change: func(f *stateFleet, c *client.Client) {
+			f.mustChange(c, f.replaceVoter(c, f.leader(), "n4", false))
+		}},
+		{name: "the only voter is replaced", voters: 1, long: true, change: func(f *stateFleet, c *client.Client) {
+			f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
+			f.mustChange(c, f.replaceVoter(c, "n1", "n2", false))
+		}},
+		{name: "both signers are removed", voters: 3, long: true, change: func(f *stateFleet, c *client.Client) {
+			f.mustChange(c, f.removeVoters(c, f.leader(), followerThatSigned(f)))
+		}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			if tc.long {
+				testcheck.Long(t)
+			}
+			t.Parallel()
+			checkRunsOutlast(t, tc.voters, simulationOptions{}, tc.change)
+		})
+	}
+}
+
+// An administrator rotates every key, restarts the leader, or edits the definitions while a window, a
+// rollout and a runbook are each in their first step. All three still succeed.
+func TestRunsOutlastOtherAdministration(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	for name, administer := range map[string]func(f *stateFleet, c *client.Client){
+		"keys and certificates": func(f *stateFleet, c *client.Client) {
+			candidates := func(newIssuer bool) (all [][]byte) {
+				for _, name := range []string{"n1", "n2", "n3"} {
+					all = append(all, f.candidate(c, name, newIssuer))
+				}
+				return all
+			}
+			f.mustChange(c, f.sign(voterplan.PlanRenewal(f.trust(c), candidates(false), f.keyOf)))
+			f.mustChange(c, f.sign(voterplan.PlanRotation(f.trust(c), candidates(true), f.keyOf, f.now())))
+			f.call("RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
+			f.call("RotateSecretKey", fleet.RotateSecretKeyRequest{}, nil)
+
+			former, root := f.rootKey()
+			change := f.rootChange()
+			defer change.API.Close()
+			_, err := change.Rotate(f.t.Context(), former, root)
+			testcheck.NoError(f.t, err)
+		},
+		"edits and a restart of the leader": func(f *stateFleet, _ *client.Client) {
+			book := RunbookOf("book", ShellStep("other", "n5", "bad"))
+			book.Expect = 1
+			f.define(fleet.RunbookType, book)
+
+			edited := ManyWindows(f.t, 1, hourly)[0]
+			edited.Name, edited.Expect = "window", 1
+			f.define(fleet.WindowType, edited)
+
+			leader := f.leader()
+			f.crash(leader)
+			f.start(leader)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			checkRunsOutlast(t, 3, simulationOptions{}, administer)
+		})
+	}
+}
+
+// The last voter is upgraded while work is running, so the feature level rises. Before that, a change of
+// voters names the work that it can end. The work succeeds.
+func TestRunsOutlastTheUpgradeOfAVoter(t *testing.T) {
+	testcheck.Long(t)
+	t.Parallel()
+	levels := map[string]uint32{"n1": entry.TrustLevel - 1}
+	checkRunsOutlast(t, 3, simulationOptions{levels: levels}, func(f *stateFleet, c *client.Client) {
+		runsAtRisk := func() int {
+			plan, err := voterplan.PlanRemoval(f.trust(c), []fleet.NodeID{f.id("n2"), f.id("n3")}, false, f.now())
+			testcheck.NoError(f.t, err)
+			runs, err := (&voters.Change{API: c, Trust: f.trust(c)}).RunsAtRisk(f.t.Context(), plan)
+			testcheck.NoError(f.t, err)
+			return len(runs)
+		}
+		if got := runsAtRisk(); got != 3 {
+			f.t.Errorf("below level 8, got %d runs at risk, want all 3", got)
+		}
+
+		f.crash("n1")
+		levels["n1"] = entry.MaxLevel
+		f.start("n1")
+		f.wait(time.Minute, "the level rises", func() bool { return f.store().Features() == entry.MaxLevel })
+
+		if got := runsAtRisk(); got != 0 {
+			f.t.Errorf("at level 8, got %d runs at risk, want none", got)
+		}
+	})
+}
+
+// checkRunsOutlast calls administer in a fleet of five hosts, while work is running on n4 and n5.
+func checkRunsOutlast(t *testing.T, voterCount int, o simulationOptions, administer func(*stateFleet, *client.Client)) {
+	withState(t, voterCount, 5-voterCount, o, func(f *stateFleet) {
+		f.sharedScripts = true // the three runs are meant to overlap
+		runs := startWorkOfEachKind(f)
+
+		c := f.client()
+		defer c.Close()
+		administer(f, c)
+		for _, run := range runs {
+			if now := f.store().Execution(run.ID); len(now.Steps) > 1 {
+				t.Errorf("%s is at step %d, want 1: it must start a step after the change", run.Type, len(now.Steps))
+			}
+		}
+
+		for _, run := range runs {
+			got := f.awaitRecord(run.ID, func(e *fleet.Execution) bool { return !e.Open() })
+			if got.Status != fleet.ExecutionSuccess || len(got.Steps) != 2 {
+				t.Errorf("%s: got %s after %d steps (%s), want Success after 2", run.Type, got.Status, len(got.Steps), got.Reason)
+			}
+		}
+	})
+}
+
+// startWorkOfEachKind starts a window, a rollout and a runbook, and returns them once each has sent
+// the first of its two commands.
+func startWorkOfEachKind(f *stateFleet) (runs []*state.Execution) {
+	f.mu.Lock()
+	f.childDuration = 30 * time.Second
+	f.mu.Unlock()
+	targets := []fleet.WindowTarget{{Nodes: []string{"n4", "n5"}, InstanceIds: []fleet.NodeID{f.id("n4"), f.id("n5")}}}
+	slices.Sort(targets[0].InstanceIds)
+
+	// With rate control, n4 or n5 still waits for its turn when the voters change.
+	w := hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
+	w.Targets = targets
+	f.put("window", w)
+	f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "window"}, nil)
+
+	f.associate("state", &fleet.Association{Script: "echo state", Schedule: "rate(1 day)", Targets: targets})
+
+	f.define(fleet.RunbookType, RunbookOf("book", ShellStep("first", "n4", "echo first"), ShellStep("second", "n5", "echo second")))
+	f.startRunbook("book")
+
+	f.wait(time.Minute, "three runs have started", func() bool {
+		runs = slices.DeleteFunc(f.store().OpenExecutions(), func(e *state.Execution) bool { return len(e.Steps) == 0 })
+		return len(runs) == 3
+	})
+	return runs
+}
+
+// followerThatSigned returns a voter other than the leader whose signature is on the record of a run.
+func followerThatSigned(f *stateFleet) string {
+	store := f.store()
+	for _, signature := range store.OpenExecutions()[0].Signatures {
+		for _, voter := range store.Trust().Voters {
+			if name := store.NodeName(voter.Node); voter.Key.ID() == signature.Key && name != f.leader() {
+				return name
+			}
+		}
+	}
+	f.t.Fatal("only the leader signed the run, want two voters")
+	return ""
+}
