@@ -97,9 +97,7 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 		return err
 	}
 
-	// After a stop, only cleanup steps can make changes.
-	cleaningUp := len(e.Steps) > 0 && e.Steps[len(e.Steps)-1].Cleanup
-	if s.StoppedBy(e.ID) != "" && !cleaningUp {
+	if s.StoppedBy(e.ID) != "" && !s.mayChangeAfterStop(e) {
 		return fleet.Errorf(fleet.Conflict, "execution %s was stopped", e.ID)
 	}
 	owner, err := s.ExecutionOwner(e, s.stamp)
@@ -119,6 +117,18 @@ func (s *step) applyEffect(d *entry.Derived, sent *entry.DerivedEffect) error {
 	}
 	s.recordEffect(e, effect.Kind, target, string(sent.Request))
 	return nil
+}
+
+// mayChangeAfterStop reports whether the newest step of a stopped execution may still make its change.
+func (s *step) mayChangeAfterStop(e *fleet.Execution) bool {
+	if len(e.Steps) == 0 {
+		return false
+	}
+	newest := &e.Steps[len(e.Steps)-1]
+
+	// Below TrustLevel only onCancel steps may, so a run whose stop waits for another step is stuck.
+	stopWaitsForIt := newest.Protected && !s.ForceStopped(e.ID) && s.Features() >= entry.TrustLevel
+	return newest.Cleanup || stopWaitsForIt
 }
 
 // isSignedEffect reports whether sent is the change that the record d names, and has the voters' signatures.

@@ -158,7 +158,7 @@ type ExecutionStep struct {
 	Message   string     `msgpack:"m,omitempty"` // shown to the approvers
 
 	// These require feature level 6.
-	Protected bool  `msgpack:"pr,omitempty"` // the step has isCleanup
+	Protected bool  `msgpack:"pr,omitempty"` // the step has isCleanup or, from level 8, is part of a rollback
 	Lock      *Lock `msgpack:"lk,omitempty"` // awaited while the step is open, and held from its success until the run ends
 
 	Asked string `msgpack:"as,omitempty"` // digest of the subject when the step asked for approval

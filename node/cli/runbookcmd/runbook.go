@@ -86,12 +86,13 @@ Examples:
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
 				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. Steps
-with isCleanup finish first. With a NAME, stops the runbook's run if there is only one.
+with isCleanup finish first, and so does a rollback that onFailure started. With a NAME,
+stops the runbook's run if there is only one.
 The command returns at once, and succeeds if nothing is running.
 
 Example:
   fleet runbook stop 5f0c1a2e` + cmdenv.RequestExits,
-				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
+				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip a rollback, onCancel and cleanup steps")),
 			}, cmdenv.OneArg, defverbs.ForNames(runbookStop)),
 			env.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
@@ -115,7 +116,7 @@ Example:
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
 				Description: `Without --stop, a run in progress finishes its current command and then fails, without its
-onCancel step; if it has steps with isCleanup, the runbook is not deleted.
+onCancel step; if it is rolling back or has steps with isCleanup, the runbook is not deleted.
 "fleet runbook history NAME" still lists the runs.
 
 Example:

@@ -26,17 +26,22 @@ func (c *Control) checkRunbook(ctx context.Context, content []byte) error {
 	return c.requireLevel(ctx, entry.RunbookLevel)
 }
 
-// checkRunbookRemoval rejects the removal of a runbook while a run may still need its cleanup steps.
+// checkRunbookRemoval rejects the removal of a runbook while a run may still need its cleanup steps, or is
+// rolling back.
 func (c *Control) checkRunbookRemoval(item *entry.DefineItemV1, proof []byte) error {
 	v := c.cfg.FSM.Store().Snapshot().View
 	isCleanup := func(s *runbook.Step) bool { return s.Cleanup }
+	isProtected := func(s fleet.ExecutionStep) bool { return s.Protected }
 	for _, e := range v.ExecutionsOf(fleet.RunbookType, item.Name) {
 		source := v.SourceOf(&e.Execution)
 		if !e.Open() || source == nil {
 			continue
 		}
 		book, err := engine.Runbook(v, source)
-		if err != nil || !slices.ContainsFunc(book.Steps, isCleanup) {
+		if err != nil {
+			continue
+		}
+		if !slices.ContainsFunc(book.Steps, isCleanup) && !slices.ContainsFunc(e.Steps, isProtected) {
 			continue
 		}
 

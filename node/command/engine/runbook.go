@@ -130,7 +130,7 @@ func (r *run) startStep(s *runbook.Step) {
 		Status:    fleet.ExecutionInProgress,
 		Started:   r.in.Time,
 		Cleanup:   progress.Stopping != 0, // it starts after a stop
-		Protected: s.Cleanup,              // a stop waits for it
+		Protected: r.isProtected(s),       // a stop waits for it
 	}
 	limitedByStop := step.Cleanup && !step.Protected
 	if s.Timeout > 0 || limitedByStop {

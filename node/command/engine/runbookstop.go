@@ -5,7 +5,8 @@ package engine
 //
 // Stopping a run interrupts its current step, and continues at that step's onCancel, if any. Two
 // kinds of step survive a stop, unless it is forced:
-//   - A step that the runbook marks as Cleanup. It is recorded as Protected, and the stop waits for it.
+//   - A step that the runbook marks as Cleanup, or that is part of a rollback (rollback.go). It is
+//     recorded as Protected, and the stop waits for it.
 //   - A step that starts after the stop. It is recorded as Cleanup and, unless it is also
 //     protected, must end within cleanupTime.
 //
@@ -109,7 +110,7 @@ func (r *run) atCleanupStep() bool {
 		return false
 	}
 	s := r.book.Step(r.e.Run.Next)
-	return s != nil && s.Cleanup && !isForceStopped(r.View, &r.e)
+	return s != nil && r.isProtected(s) && !isForceStopped(r.View, &r.e)
 }
 
 // survivesStop reports whether a step continues if its execution is stopped.

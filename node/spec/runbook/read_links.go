@@ -20,6 +20,9 @@ func (r *reader) link() {
 		r.linkStep(s)
 	}
 	r.markUnreachable()
+	if len(r.rb.Steps) > 0 {
+		r.markWithoutFailure(r.rb.Steps[0])
+	}
 }
 
 // linkStep resolves nextStep, onFailure and onCancel. Until now, s.Next is the next step in the file.
@@ -67,15 +70,27 @@ func (r *reader) checkCancelHandler(at document.Spot, s *Step) {
 // recordSuccessors stores the steps that can run directly after s. The list can contain nil.
 func (r *reader) recordSuccessors(s *Step) {
 	source := r.sources[s]
-	source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
+	source.onSuccess = []*Step{s.Body, s.Loop}
 
 	// A branch with a Default always chooses a step. It reaches Next only by continuing after a failure.
 	alwaysJumps := s.Action == ActionBranch && s.Inputs["Default"] != nil && !s.Continue
 	if !alwaysJumps {
-		source.successors = append(source.successors, s.Next)
+		source.onSuccess = append(source.onSuccess, s.Next)
 	}
 	if s.Action == ActionBranch {
-		source.successors = append(source.successors, r.resolveBranchTargets(s)...)
+		source.onSuccess = append(source.onSuccess, r.resolveBranchTargets(s)...)
+	}
+	source.successors = append([]*Step{s.OnFailure, s.OnCancel}, source.onSuccess...)
+}
+
+// markWithoutFailure marks s, which can be nil, and the steps that can follow its success.
+func (r *reader) markWithoutFailure(s *Step) {
+	if s == nil || s.WithoutFailure {
+		return
+	}
+	s.WithoutFailure = true
+	for _, next := range r.sources[s].onSuccess {
+		r.markWithoutFailure(next)
 	}
 }
 

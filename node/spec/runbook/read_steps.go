@@ -21,6 +21,7 @@ type stepSource struct {
 	keys        map[string]any // as written
 	ignoredRefs []string       // the references in inputs that have no effect
 	successors  []*Step        // the steps that can run directly after it
+	onSuccess   []*Step        // the successors without onFailure and onCancel
 
 	// rejected is set if the step's action is not supported. Its inputs and outputs are then unknown.
 	rejected bool

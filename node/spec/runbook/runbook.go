@@ -101,6 +101,9 @@ type Step struct {
 	Unreachable bool          // no step leads to it
 	Cleanup     bool          // isCleanup, on the step or a loop around it: a stop lets it finish
 
+	// WithoutFailure is set if a run can reach the step without following any onFailure or onCancel.
+	WithoutFailure bool
+
 	Next      *Step // nil at the end of the runbook or of a loop's steps
 	OnFailure *Step // nil aborts the run, unless Continue is set
 	OnCancel  *Step

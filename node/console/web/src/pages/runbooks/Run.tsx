@@ -69,6 +69,7 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         onDone={onDone}
       >
         The running command and child runs are cancelled. If the current step has onCancel, that step runs next.
+        A rollback that has started finishes first.
       </ActionButton>
     </>
   );

@@ -1,0 +1,116 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+)
+
+// A step fails, its onFailure starts a rollback, and an operator stops the run. The rollback finishes,
+// but nothing that a successful run would do next.
+func TestStopLetsARollbackFinish(t *testing.T) {
+	deploy := shell("deploy", "a", "true", "onFailure: 'step:undo'")
+	more := shell("more", "b", "true", "isEnd: true")
+	undo := shell("undo", "a", "true")
+
+	for name, tc := range map[string]struct {
+		steps []string
+		want  string
+	}{
+		"all of its steps": {
+			[]string{deploy, more, undo, shell("start", "a", "true")},
+			"Cancelled: deploy[a] Failed, undo[a] Success, start[a] Success",
+		},
+		"until it rejoins the other steps": {
+			[]string{deploy, more, shell("undo", "a", "true", "nextStep: more")},
+			"Cancelled: deploy[a] Failed, undo[a] Success",
+		},
+		"without trying again": {
+			[]string{deploy, more, shell("undo", "a", "true", "nextStep: deploy")},
+			"Cancelled: deploy[a] Failed, undo[a] Success",
+		},
+		"a last step that also follows a success": {
+			[]string{deploy, undo, more},
+			"Cancelled: deploy[a] Failed, undo[a] Success",
+		},
+		"until it waits for a person": {
+			[]string{deploy, more, undo, "{name: hold, action: 'aws:pause'}"},
+			"Cancelled: deploy[a] Failed, undo[a] Success",
+		},
+		"a step that changes a label": {
+			[]string{deploy, more, undo, addLabel("")},
+			"Cancelled: deploy[a] Failed, undo[a] Success, mark[] Success",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorldAt(t, entry.TrustLevel)
+			w.runbook("ada", tc.steps...)
+			w.report(fleet.Failed, "a")
+
+			w.stopRun()
+			w.tick(cleanupTime + time.Minute)
+			w.succeed()
+			w.succeed()
+
+			w.want(tc.want, "stopped by ada; step deploy")
+		})
+	}
+}
+
+// An operator stops a run after a failure, and the step that is running is cancelled.
+func TestStopCancelsWhatIsNoRollback(t *testing.T) {
+	more := shell("more", "b", "true", "isEnd: true")
+	undo := shell("undo", "a", "true")
+	withRollback := []string{shell("deploy", "a", "true", "onFailure: 'step:undo'"), more, undo}
+
+	for name, tc := range map[string]struct {
+		level uint32
+		steps []string
+		stop  func(*world)
+		want  string
+	}{
+		"a rollback, by force":      {entry.TrustLevel, withRollback, (*world).forceStop, "undo"},
+		"a rollback, below level 8": {entry.TrustLevel - 1, withRollback, (*world).stopRun, "undo"},
+		"the alternative to a step that is not critical": {
+			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
+			(*world).stopRun, "undo",
+		},
+		"another try": {
+			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
+			(*world).stopRun, "deploy",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorldAt(t, tc.level)
+			w.runbook("ada", tc.steps...)
+			w.report(fleet.Failed, "a")
+			w.report(fleet.InProgress, "a")
+
+			tc.stop(w)
+			w.tick(cancelTime)
+
+			w.want("Cancelled: deploy[a] Failed, " + tc.want + "[a] Cancelled")
+		})
+	}
+}
+
+// A run is stopped during a cleanup step, and the cleanup step that follows still changes its label.
+func TestCleanupStepChangesALabelAfterAStop(t *testing.T) {
+	w := newWorldAt(t, entry.TrustLevel)
+	w.runbook("ada", shell("undo", "a", "true", "isCleanup: true"), addLabel(", isCleanup: true"))
+
+	w.stopRun()
+	w.succeed()
+
+	w.want("Cancelled: undo[a] Success, mark[] Success")
+	if got := w.view().Node(nodeID("a")).Labels["state"]; got != "undone" {
+		t.Errorf("got the label state=%q, want undone", got)
+	}
+}
+
+func addLabel(options string) string {
+	return "{name: mark, action: 'aws:executeAwsApi'" + options + ", inputs: {Service: ssm, Api: AddTagsToResource, " +
+		"ResourceType: ManagedInstance, ResourceId: a, Tags: [{Key: state, Value: undone}]}}"
+}
