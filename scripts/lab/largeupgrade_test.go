@@ -42,7 +42,7 @@ func TestLargeUpgrade(t *testing.T) {
 	upgrade("large", "--connect", first.Address()).Has("a voter" + rejects) // host1 accepts the binary, but the voter that stores the second copy does not
 	upgrade("small", "--connect", first.Address()).OK()
 
-	// Downgrade the fleet. The voters roll the downgrade back, because the old release can no
+	// Downgrade the fleet. The voters reject the old release, because it can no
 	// longer read their Raft log.
 	upgrade("old", "--healthy-within", "20s").Has("host4 +ok")
 	before := peakMemory(t, first)

@@ -231,8 +231,8 @@ func showUpgrade(env *cmdenv.Env, b *rollout.Binaries, p rollout.Plan) {
 
 	remoterun.PrintPhases(env, p)
 	if len(newer) > 0 {
-		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
-			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())
+		fmt.Fprintf(env.Err, "%s this is a downgrade for %s\n",
+			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)))
 	}
 }
 

@@ -110,21 +110,44 @@ func (g *Guard) load(ctx context.Context) (*Record, error) {
 }
 
 // lastLines is how many lines of the service's log the guard reads. Some of them are from the
-// service manager.
-const lastLines = 20
+// service manager, and a stack trace can have hundreds.
+const lastLines = 500
 
-// lastMessage returns the last message that fleet itself wrote to the service's log. Such a line
-// looks like "TIME HOST fleet[812]: MESSAGE".
+// lastMessage returns the last message that fleet itself wrote to the service's log. If that process
+// crashed, it returns the cause instead of the end of the stack trace.
 func lastMessage(lines []string) string {
 	const maxBytes = 120
-	for _, line := range slices.Backward(lines) {
-		if _, rest, ok := strings.Cut(line, " fleet["); ok {
-			if _, msg, ok := strings.Cut(rest, "]: "); ok {
-				return cut(strings.ToValidUTF8(strings.TrimSpace(msg), "?"), maxBytes)
-			}
-		}
+	messages := lastProcessMessages(lines)
+	if len(messages) == 0 {
+		return ""
 	}
-	return ""
+
+	message := messages[len(messages)-1]
+	isCrash := func(m string) bool { return strings.HasPrefix(m, "panic: ") || strings.HasPrefix(m, "fatal error: ") }
+	if i := slices.IndexFunc(messages, isCrash); i >= 0 {
+		message = messages[i]
+	}
+	return cut(strings.ToValidUTF8(strings.TrimSpace(message), "?"), maxBytes)
+}
+
+// lastProcessMessages returns the messages of the last fleet process in the service's log. Its lines
+// look like "TIME HOST fleet[812]: MESSAGE".
+func lastProcessMessages(lines []string) (messages []string) {
+	lastPID := ""
+	for _, line := range lines {
+		_, rest, isFleet := strings.Cut(line, " fleet[")
+		pid, message, hasMessage := strings.Cut(rest, "]: ")
+		if !isFleet || !hasMessage {
+			continue
+		}
+
+		if pid != lastPID {
+			lastPID = pid
+			messages = nil
+		}
+		messages = append(messages, message)
+	}
+	return messages
 }
 
 // rollBack restores the old binary and restarts the agent. It retries until both are done and

@@ -49,6 +49,7 @@ type Step struct {
 	DataDir  string
 	Format   string // format of the data directory
 	Quorum   bool   // this host is a quorum member
+	Level    uint32 // the feature level of its log; 0 if it is not a quorum member
 	Signers  []fleet.PublicKey
 
 	// Manager returns this host's service manager. An error means that nothing would start a new
@@ -259,6 +260,8 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	case !slices.Contains(f.DataDirs, s.Format):
 		return bad("%s reads data directories of format %s, this host has format %s",
 			f.Version, strings.Join(f.DataDirs, ", "), s.Format)
+	case f.MaxLevel() != 0 && f.MaxLevel() < s.Level:
+		return bad("%s supports feature level %d, so it cannot read this voter's log, which is at level %d", f.Version, f.MaxLevel(), s.Level)
 	}
 	return f, nil
 }

@@ -108,6 +108,7 @@ type host struct {
 	send     []byte
 	alone    func(context.Context) (func(), error)
 	signers  []fleet.PublicKey
+	level    uint32
 	released int
 	turn     sync.Mutex
 	out      bytes.Buffer
@@ -136,7 +137,7 @@ func (h *host) run(o upgradeorder.Order, n int) error {
 	defer cancel()
 	s := Step{
 		Command: fleet.CommandID(fmt.Sprintf("00000000-0000-4000-8000-%012d", n)), Attempt: 1,
-		Fleet: "f", Self: h.self, Version: "1.0.0", Platform: upgradeorder.ThisPlatform(), DataDir: h.data, Format: "1", Signers: h.signers,
+		Fleet: "f", Self: h.self, Version: "1.0.0", Platform: upgradeorder.ThisPlatform(), DataDir: h.data, Format: "1", Signers: h.signers, Level: h.level,
 		Manager: func() (service.UpgradeManager, error) { return h.manager, nil },
 		Fetch: func(_ context.Context, _ upgradeorder.Order, _ upgradeorder.Program, take func(io.Reader) error) error {
 			h.fetched++
@@ -226,6 +227,15 @@ func TestRefusals(t *testing.T) {
 		}, "expected 2.0.0"},
 		{"no fleet", func(h *host, _ *upgradeorder.Order) { h.facts = "hello" }, "version output is not that of fleet"},
 		{"another data directory", func(h *host, _ *upgradeorder.Order) { h.facts = strings.Replace(h.facts, `["1"]`, `["2","3"]`, 1) }, "reads data directories of format 2, 3"},
+		{"a voter, and a lower feature level", func(h *host, _ *upgradeorder.Order) {
+			h.level = 9
+			h.facts = strings.Replace(h.facts, `"DataDirs"`, `"FeatureLevel":8,"DataDirs"`, 1)
+		}, "2.0.0 supports feature level 8, so it cannot read this voter's log, which is at level 9"},
+		{"a voter, and a release that does not report its level", func(h *host, o *upgradeorder.Order) {
+			h.level = 8
+			o.Version = "0.5.0"
+			h.facts = strings.Replace(h.facts, "2.0.0", "0.5.0", 1)
+		}, "0.5.0 supports feature level 7"},
 		{"exits at once", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("exit code 1") }, "does not start"},
 		{"noexec", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("permission denied") }, "noexec"},
 		{"hangs", func(h *host, _ *upgradeorder.Order) { h.hang = true }, "did not print its version within"},
@@ -743,5 +753,28 @@ func TestRollbackRestoresBinaryThatNeverStarted(t *testing.T) {
 	testcheck.NoError(t, err)
 	if stage, installed := h.record().Stage, h.inPlace(); stage != RolledBack || installed != string(oldText) {
 		t.Errorf("got stage %q with %q installed, want %q with %q", stage, installed, RolledBack, oldText)
+	}
+}
+
+// A new binary has exited, and the reason for its rollback quotes the line of its log that explains why.
+func TestLastMessage(t *testing.T) {
+	crash := []string{
+		"T web1 fleet[1]: started",
+		"T web1 fleet[1]: panic: feature level 8, this release supports 7",
+		"T web1 fleet[1]: goroutine 7 [running]:",
+		"T web1 fleet[1]:         sync/waitgroup.go:238 +0x73",
+		"T web1 systemd[1]: fleet.service: Failed",
+	}
+	for name, tc := range map[string]struct {
+		log  []string
+		want string
+	}{
+		"a crash":                {crash, "panic: feature level 8, this release supports 7"},
+		"an error after a crash": {append(crash[:len(crash):len(crash)], "T web1 fleet[2]: the port is in use"), "the port is in use"},
+		"no line from fleet":     {crash[len(crash)-1:], ""},
+	} {
+		if got := lastMessage(tc.log); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
 	}
 }

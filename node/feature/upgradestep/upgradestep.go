@@ -280,7 +280,6 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		DataDir:  p.cfg.DataDir,
 		Format:   enrollment.Format,
 		Signers:  p.cfg.Signers,
-		Quorum:   p.host.CommittedState() != nil,
 		Manager:  manager,
 		Fetch:    p.fetch,
 		Turn:     &p.turn,
@@ -290,6 +289,11 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		Log:      p.log,
 		Out:      t.Stdout,
 	}
+	if store := p.host.CommittedState(); store != nil {
+		step.Quorum = true
+		step.Level = store.Features()
+	}
+
 	switch err := step.Run(ctx, o); {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}

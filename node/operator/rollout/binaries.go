@@ -73,22 +73,9 @@ func queryVersion(ctx context.Context, path string) (version string, level uint3
 			WithHint("check that it is executable (chmod +x)")
 	}
 
-	var f struct {
-		upgradeorder.Facts
-		FeatureLevel uint32
-	}
+	var f upgradeorder.Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
 		return "", 0, fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
 	}
-	return f.Version, cmp.Or(f.FeatureLevel, unreportedLevel(f.Version)), nil
-}
-
-// unreportedLevel returns the feature level of a release up to 0.5.0, which does not report it. Those
-// before 0.4.0 have a commit as their version, and count as 0.4.0.
-func unreportedLevel(version string) uint32 {
-	const levelOf040, levelOf050 = 6, 7
-	if newer, _ := service.NewerVersion(version, "0.4.0"); newer {
-		return levelOf050
-	}
-	return levelOf040
+	return f.Version, f.MaxLevel(), nil
 }

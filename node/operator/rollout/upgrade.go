@@ -21,6 +21,8 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/protocol/upgradeorder"
+	"fleet/node/spec/nodeset"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -87,6 +89,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	}
 	u.reportObstacles(o)
 	u.noteUntestedPlatforms()
+	u.noteVotersPastLevel(ctx, api)
 
 	// Limit the hosts of each command. The voters still run their old release, which may reject more.
 	u.Plan.round = entry.MaxTargetNodes
@@ -117,6 +120,32 @@ func (u *Upgrade) noteUntestedPlatforms() {
 		}
 	}
 	u.Notes = append(u.Notes, platforms.OfAction(planned, upgradeorder.Action)...)
+}
+
+// noteVotersPastLevel adds a note if the planned voters will reject the binary, because it does not support the
+// fleet's feature level. They come last, so the user would learn that only after downgrading all other hosts.
+func (u *Upgrade) noteVotersPastLevel(ctx context.Context, api *client.Client) {
+	var voters []string
+	for _, phase := range u.Plan.Phases {
+		for _, h := range phase.Hosts {
+			if h.Voter {
+				voters = append(voters, h.Name)
+			}
+		}
+	}
+	supported := u.binaries.FeatureLevel
+	if len(voters) == 0 || supported == 0 {
+		return
+	}
+
+	// Each voter checks this itself, so a failed lookup loses only the note.
+	var caller fleet.GetCallerIdentityResult
+	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &caller)
+	if err != nil || supported >= caller.FeatureLevel {
+		return
+	}
+	u.Notes = append(u.Notes, fmt.Sprintf("the voters cannot be downgraded to %s: it supports feature level %d, and the fleet is at %d; "+
+		"to downgrade only the other hosts, add --exclude '%s'", u.binaries.Name(), supported, caller.FeatureLevel, nodeset.Fold(voters)))
 }
 
 // selectHosts returns the hosts of o.Selector that the caller's roles allow upgrading, or nil for all.
