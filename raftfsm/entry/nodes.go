@@ -95,8 +95,8 @@ func (r *RemoveTagsFromResourceV1) check() error {
 	if err := checkResource(r.ResourceType, r.ResourceId); err != nil {
 		return err
 	}
-	if len(r.TagKeys) == 0 || len(r.TagKeys) > MaxLabels {
-		return invalidf(validation, "TagKeys must have 1 to %d keys", MaxLabels)
+	if err := CheckTagKeyCount(len(r.TagKeys)); err != nil {
+		return err
 	}
 	for _, key := range r.TagKeys {
 		if err := fleet.CheckLabel(key, ""); err != nil {

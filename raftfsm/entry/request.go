@@ -45,10 +45,26 @@ type Tag struct {
 // for tags of one resource).
 const MaxLabels = 50
 
+// CheckTagCount checks the number of labels that one request sets.
+func CheckTagCount(n int) error {
+	if n > MaxLabels {
+		return invalidf("TooManyTagsError", "%d tags exceed the limit of %d", n, MaxLabels)
+	}
+	return nil
+}
+
+// CheckTagKeyCount checks the number of labels that one request removes.
+func CheckTagKeyCount(n int) error {
+	if n == 0 || n > MaxLabels {
+		return invalidf(validation, "TagKeys must have 1 to %d keys", MaxLabels)
+	}
+	return nil
+}
+
 // checkTags checks that tags are valid as labels.
 func checkTags(tags []Tag) error {
-	if len(tags) > MaxLabels {
-		return invalidf("TooManyTagsError", "%d tags exceed the limit of %d", len(tags), MaxLabels)
+	if err := CheckTagCount(len(tags)); err != nil {
+		return err
 	}
 
 	seen := make(map[string]bool, len(tags))

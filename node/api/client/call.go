@@ -118,6 +118,10 @@ func encode(req any) ([]byte, error) {
 	if req == nil {
 		return []byte("{}"), nil
 	}
+	if err := checkLabelCount(req); err != nil {
+		return nil, err
+	}
+
 	body, err := json.Marshal(req)
 	if err != nil {
 		return nil, fmt.Errorf("encode %T: %w", req, err)

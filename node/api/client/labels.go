@@ -6,6 +6,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // LabelRequest sets or removes labels of one host. Exactly one field is set.
@@ -20,6 +21,24 @@ func (r LabelRequest) Send(ctx context.Context, c *Client) error {
 		return ops.AddTagsToResource.Call(ctx, c, *r.Add, nil)
 	}
 	return ops.RemoveTagsFromResource.Call(ctx, c, *r.Remove, nil)
+}
+
+// checkLabelCount rejects a request with too many labels. A voter would too, but for a long list it could only
+// report that the request is too large.
+func checkLabelCount(req any) error {
+	switch req := req.(type) {
+	case ssm.AddTagsToResourceRequest:
+		return entry.CheckTagCount(len(req.Tags))
+	case *ssm.AddTagsToResourceRequest:
+		return entry.CheckTagCount(len(req.Tags))
+	case ssm.RemoveTagsFromResourceRequest:
+		return entry.CheckTagKeyCount(len(req.TagKeys))
+	case *ssm.RemoveTagsFromResourceRequest:
+		return entry.CheckTagKeyCount(len(req.TagKeys))
+	case ssm.CreateActivationRequest:
+		return entry.CheckTagCount(len(req.Tags))
+	}
+	return nil
 }
 
 // signLabelParts returns the requests as parts of a change.
