@@ -6,10 +6,13 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	"fleet/node/cluster/enrollment"
+	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
 	"fleet/node/system/disk"
 )
@@ -57,8 +60,17 @@ func Open(cfg Config) (_ *Space, err error) {
 	return s, nil
 }
 
-// Run keeps stored outputs within their disk budget.
+// Run keeps stored outputs within their disk budget. It also verifies them once, because a power cut
+// can damage them, and most are never read.
 func (s *Space) Run(ctx context.Context) error {
+	var verifying sync.WaitGroup
+	defer verifying.Wait()
+	verifying.Go(func() {
+		if err := s.Blobs.Verify(ctx); err != nil {
+			s.cfg.Logger.Warn("cannot verify the stored outputs", "err", err)
+		}
+	})
+
 	for {
 		if err := s.Blobs.Trim(); err != nil {
 			s.cfg.Logger.Warn("cannot evict outputs to free disk space", "err", err)
@@ -70,6 +82,19 @@ func (s *Space) Run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// damageShownFor is how long the warning about damaged outputs lasts. They are already deleted, so nothing else
+// would end it.
+const damageShownFor = 24 * time.Hour
+
+// Warnings reports a lack of space, and recent damage to stored outputs.
+func (s *Space) Warnings() []fleet.Warning {
+	warnings := s.Budget.Warnings()
+	if damage := s.Blobs.Damage(); damage.Blobs > 0 && time.Since(damage.Last) < damageShownFor {
+		warnings = append(warnings, warning.OutputsDamaged.With(damage.Blobs))
+	}
+	return warnings
 }
 
 // blobBudget is the outputs' share of the disk.

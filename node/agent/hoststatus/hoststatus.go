@@ -253,7 +253,7 @@ func (sr *Reporter) HostWarnings() []fleet.Warning {
 	}
 
 	ws = append(ws, sr.cfg.Clones.Warnings()...)
-	ws = append(ws, sr.cfg.Disk.Budget.Warnings()...)
+	ws = append(ws, sr.cfg.Disk.Warnings()...)
 	ws = append(ws, sr.cfg.Gossip.Warnings()...)
 
 	if sr.cfg.Self.Gone() != nil {

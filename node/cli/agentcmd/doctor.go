@@ -38,7 +38,8 @@ It needs no agent or credential, and changes nothing without --repair. If no age
 running, it opens the port briefly so that the other host can test it.
 
 --repair restores or rebuilds damaged files where that is safe, and keeps each as
-NAME.damaged. For the others, it prints the command that fixes them.
+NAME.damaged. It deletes damaged copies of command output. For the other files, it
+prints the command that fixes them.
 
 On a machine that is only a client, it checks your credential, the quorum and the
 connection to each voter instead. Use --context or --credential to do that on a host.

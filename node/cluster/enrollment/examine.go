@@ -33,6 +33,28 @@ func Examine(ctx context.Context, dataDir string) []Damage {
 	return in.found
 }
 
+// DeleteDamagedOutputs deletes the stored outputs that are damaged, and returns one summary of them, or nothing
+// if there are none. The agent may be running.
+func DeleteDamagedOutputs(ctx context.Context, dataDir string) []Damage {
+	dir := &Dir{path: dataDir}
+	deleted := 0
+	for _, damage := range Examine(ctx, dataDir) {
+		// The next examination reports a file that cannot be deleted.
+		if damage.disposable && os.Remove(dir.File(damage.Name)) == nil {
+			deleted++
+		}
+	}
+
+	if deleted == 0 {
+		return nil
+	}
+	return []Damage{{
+		Message: fmt.Sprintf("repaired: deleted damaged files of stored output (%d); %s", deleted, otherCopies),
+		Remedy:  "check the disk for errors",
+		Stops:   StopsNothing,
+	}}
+}
+
 // checkStore checks a voter's Raft store, unless the agent is using it.
 func (in *inspection) checkStore() {
 	if in.trust == nil || !in.trust.HasVoter(in.info.Node) {
@@ -100,6 +122,10 @@ func (in *inspection) applyFeatureRule(name string) {
 	default:
 		damage.Message += "; " + rule.outcome
 		damage.Stops = StopsNothing
+		if rule.disposable {
+			damage.disposable = true
+			damage.Remedy = repairHint
+		}
 	}
 	in.found = append(in.found, damage)
 }

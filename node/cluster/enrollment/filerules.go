@@ -89,6 +89,9 @@ type featureRule struct {
 
 	// loss describes what the host forgets without the file. The user must accept that, by moving it away.
 	loss string
+
+	// disposable is set if a damaged file has no value, and the running agent notices that it was deleted.
+	disposable bool
 }
 
 // Common values of featureRule.outcome.
@@ -114,8 +117,8 @@ var featureRules = []featureRule{
 	{pattern: `associations/(list|recording-policies)`, check: checkMsgpack, outcome: fetchedAgain},
 	{pattern: `associations/job-[0-9a-f]{32,64}`, check: checkDigestName, outcome: fetchedAgain},
 	{pattern: fetchedContentPath, check: checkNotZeroed, outcome: fetchedAgain},
-	{pattern: `(blob|quorum/history)/` + digestName, check: checkDigestName, outcome: otherCopies},
-	{pattern: `(blob|quorum/history)/pack-` + digestName, check: checkNotBlank, outcome: otherCopies},
+	{pattern: `(blob|quorum/history)/` + digestName, check: checkDigestName, outcome: otherCopies, disposable: true},
+	{pattern: `(blob|quorum/history)/pack-` + digestName, check: checkNotBlank, outcome: otherCopies, disposable: true},
 	{pattern: `once-runs/` + hostIDName, check: checkMsgpack, outcome: otherCopies},
 	{
 		pattern: `session-index/` + dateName + `\..+`,

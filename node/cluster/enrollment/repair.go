@@ -36,7 +36,8 @@ type Damage struct {
 	Remedy  string // empty if there is nothing to do
 	Stops   Impact
 
-	lost bool // the content is gone, and not only inaccessible
+	lost       bool // the content is gone, and not only inaccessible
+	disposable bool // see featureRule
 }
 
 // Err returns the damage as an error, whose hint is the remedy.

@@ -171,3 +171,26 @@ func TestRulesAreComplete(t *testing.T) {
 		}
 	}
 }
+
+// A power cut has emptied stored outputs and another file. The repair deletes only those outputs.
+func TestDeleteDamagedOutputs(t *testing.T) {
+	w := newWorld(t, nil)
+	digest := func(content string) string { return fleet.Sum([]byte(content)).String() }
+	intact := "blob/" + digest("intact")
+	overwrite(t, w.dir.File(intact), "intact")
+	for _, name := range []string{"blob/" + digest("a"), "blob/pack-" + digest("b"), "quorum/history/" + digest("c"), "hardening/cis.json"} {
+		overwrite(t, w.dir.File(name), "")
+	}
+
+	repairs := DeleteDamagedOutputs(t.Context(), w.dir.Path())
+
+	if len(repairs) != 1 || !strings.Contains(repairs[0].Message, "(3)") {
+		t.Errorf("got the repairs %+v, want one of 3 files", repairs)
+	}
+	if left := Examine(t.Context(), w.dir.Path()); len(left) != 1 || left[0].Name != "hardening/cis.json" {
+		t.Errorf("got the remaining damage %+v, want only hardening/cis.json", left)
+	}
+	if !w.dir.exists(intact) {
+		t.Error("the intact output was deleted")
+	}
+}

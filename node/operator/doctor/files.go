@@ -16,6 +16,7 @@ const maxFileWarnings = 20
 // Examine then reports the results.
 func (o *Options) RepairFiles(ctx context.Context) {
 	o.repairs = enrollment.Repair(ctx, enrollment.RepairOptions{DataDir: o.Config.DataDir, Now: o.Now, Dial: o.Dial})
+	o.repairs = append(o.repairs, enrollment.DeleteDamagedOutputs(ctx, o.Config.DataDir)...)
 }
 
 // checkDataFiles checks every file in the data directory. It adds no finding if all are intact.

@@ -126,6 +126,9 @@ var (
 	OutputOnOneVoter = define("OutputOnOneVoter", Problem, "Command output has only one copy",
 		"{count} command outputs are stored only on this voter, because they could not be replicated: {cause}",
 		"start fleet on the other voters, or free disk space on them; replication then resumes automatically")
+	OutputsDamaged = define("OutputsDamaged", Notice, "Stored command output was damaged",
+		"{count} stored command outputs on this host were damaged, and were deleted; fleet uses the copies on other hosts",
+		"unless the host lost power, check its disk for errors; this warning ends after a day")
 	OwnerExpiring = define("OwnerExpiring", Problem, "The owner of standing work expires soon",
 		"{type} {name} stops at {time}, when its owner {owner} expires", "run fleet operator put {owner} --until DATE, or {steps}")
 	ParametersNotServed = define("ParametersNotServed", Problem, "Applications cannot read parameters",

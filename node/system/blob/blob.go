@@ -62,6 +62,8 @@ type Store struct {
 	small map[fleet.Digest]struct{} // blobs eligible for packing
 	used  int64                     // bytes used by blobs or reserved by writers
 	temps int                       // counter for temporary file names
+
+	damage Damage
 }
 
 type blob struct {
@@ -191,7 +193,7 @@ func (s *Store) put(b []byte, create func(cap int64) (*Writer, error)) (Ref, err
 func (s *Store) touch(d fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b, ok := s.blobs[d]
+	b, ok := s.findLocked(d)
 	if ok {
 		b.written = time.Now()
 	}
@@ -202,7 +204,7 @@ func (s *Store) touch(d fleet.Digest) bool {
 func (s *Store) Has(d fleet.Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, ok := s.blobs[d]
+	_, ok := s.findLocked(d)
 	return ok
 }
 
@@ -280,16 +282,12 @@ func (s *Store) removeLocked(d fleet.Digest) error {
 func (s *Store) Get(d fleet.Digest) (*Reader, error) {
 	s.mu.Lock() // prevents concurrent packing
 	defer s.mu.Unlock()
-	b, ok := s.blobs[d]
+	b, ok := s.findLocked(d)
 	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "blob %s is not on this host", d)
 	}
 
-	name := d.String()
-	if b.pack != nil {
-		name = b.pack.name
-	}
-	f, err := s.root.Open(name)
+	f, err := s.root.Open(b.fileName(d))
 	if err != nil {
 		return nil, fmt.Errorf("open blob: %w", err)
 	}
@@ -351,7 +349,7 @@ func (r *Reader) Read(b []byte) (int, error) {
 	_, _ = r.hash.Write(b[:n]) // a hash never fails
 	if errors.Is(err, io.EOF) && fleet.Digest(r.hash.Sum(nil)) != r.want {
 		damaged := fleet.Errorf(fleet.Corrupt, "blob %s is corrupt on this host's disk", r.want)
-		return n, errors.Join(damaged, r.store.Remove(r.want))
+		return n, errors.Join(damaged, r.store.removeDamaged(r.want))
 	}
 	return n, err
 }
