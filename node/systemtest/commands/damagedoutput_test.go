@@ -1,4 +1,4 @@
-package node
+package commands
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 )
 
@@ -15,27 +16,27 @@ import (
 func TestDamagedOutputIsDeletedAndReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		b.await(b.mustSend(c))
+		f.AwaitCommand(f.Send(c))
 		outputs := func() []string {
-			paths, err := filepath.Glob(filepath.Join(b.data("n2"), "blob", "*"))
+			paths, err := filepath.Glob(filepath.Join(f.DataDir("n2"), "blob", "*"))
 			testcheck.NoError(t, err)
 			return paths
 		}
 
-		b.crash("n2")
+		f.Crash("n2")
 		damaged := outputs()
 		for _, path := range damaged {
 			testcheck.NoError(t, os.Truncate(path, 0))
 		}
-		b.start("n2")
+		f.Start("n2")
 		synctest.Wait()
 
-		b.wait(time.Minute, "n2 reports the damage", func() bool {
-			return messageOf(b.nodes["n2"].LocalStatus().Warnings, warning.OutputsDamaged.Code) != ""
+		f.Await(time.Minute, "n2 reports the damage", func() bool {
+			return sim.WarningMessage(f.Nodes["n2"].LocalStatus().Warnings, warning.OutputsDamaged.Code) != ""
 		})
 		for _, path := range damaged {
 			if info, err := os.Stat(path); err == nil && info.Size() == 0 {

@@ -1,4 +1,4 @@
-package node
+package hosts
 
 import (
 	"strings"
@@ -10,6 +10,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/rollout"
 	"fleet/node/protocol/upgradeorder"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 )
 
@@ -18,11 +19,11 @@ import (
 func TestPlanNamesVotersThatCannotBeDowngraded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		c := b.client()
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		c := f.Client()
 		defer c.Close()
-		b.wait(time.Minute, "the level rises", func() bool { return b.nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel })
+		f.Await(time.Minute, "the level rises", func() bool { return f.Nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel })
 		order := upgradeorder.Order{Programs: []upgradeorder.Program{{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum([]byte("other"))}}}
 
 		for level, want := range map[uint32]bool{entry.MaxLevel - 1: true, entry.MaxLevel: false} {

@@ -1,6 +1,7 @@
-package node
+package automation
 
 import (
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -8,8 +9,10 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/operator/rootkeys"
 	"fleet/node/operator/voters"
 	"fleet/node/protocol/voterplan"
+	"fleet/node/sim"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -25,22 +28,22 @@ func TestRunsOutlastAChangeOfVoters(t *testing.T) {
 		change func(f *stateFleet, c *client.Client)
 	}{
 		{name: "one voter becomes three", voters: 1, change: func(f *stateFleet, c *client.Client) {
-			f.addVoters(c, 3)
+			f.ChangeQuorum(c, f.PlanGrowth(c, 3))
 		}},
 		{name: "a dead voter is replaced", voters: 3, change: func(f *stateFleet, c *client.Client) {
 			dead := followerThatSigned(f)
-			f.crash(dead)
-			f.mustChange(c, f.replaceVoter(c, dead, "n4", false))
+			f.Crash(dead)
+			f.ChangeQuorum(c, f.PlanReplacement(c, dead, "n4", false))
 		}},
 		{name: "the leader is replaced", voters: 3, long: true, change: func(f *stateFleet, c *client.Client) {
-			f.mustChange(c, f.replaceVoter(c, f.leader(), "n4", false))
+			f.ChangeQuorum(c, f.PlanReplacement(c, f.Leader(), "n4", false))
 		}},
 		{name: "the only voter is replaced", voters: 1, long: true, change: func(f *stateFleet, c *client.Client) {
-			f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
-			f.mustChange(c, f.replaceVoter(c, "n1", "n2", false))
+			f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
+			f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n2", false))
 		}},
 		{name: "both signers are removed", voters: 3, long: true, change: func(f *stateFleet, c *client.Client) {
-			f.mustChange(c, f.removeVoters(c, f.leader(), followerThatSigned(f)))
+			f.ChangeQuorum(c, f.PlanRemoval(c, f.Leader(), followerThatSigned(f)))
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -48,7 +51,7 @@ func TestRunsOutlastAChangeOfVoters(t *testing.T) {
 				testcheck.Long(t)
 			}
 			t.Parallel()
-			checkRunsOutlast(t, tc.voters, simulationOptions{}, tc.change)
+			checkRunsOutlast(t, tc.voters, sim.Options{}, tc.change)
 		})
 	}
 }
@@ -62,38 +65,44 @@ func TestRunsOutlastOtherAdministration(t *testing.T) {
 		"keys and certificates": func(f *stateFleet, c *client.Client) {
 			candidates := func(newIssuer bool) (all [][]byte) {
 				for _, name := range []string{"n1", "n2", "n3"} {
-					all = append(all, f.candidate(c, name, newIssuer))
+					all = append(all, f.Candidate(c, name, newIssuer))
 				}
 				return all
 			}
-			f.mustChange(c, f.sign(voterplan.PlanRenewal(f.trust(c), candidates(false), f.keyOf)))
-			f.mustChange(c, f.sign(voterplan.PlanRotation(f.trust(c), candidates(true), f.keyOf, f.now())))
-			f.call("RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
-			f.call("RotateSecretKey", fleet.RotateSecretKeyRequest{}, nil)
+			f.ChangeQuorum(c, f.SignPlan(voterplan.PlanRenewal(f.Trust(c), candidates(false), f.AgentKey)))
+			f.ChangeQuorum(c, f.SignPlan(voterplan.PlanRotation(f.Trust(c), candidates(true), f.AgentKey, f.Now())))
+			f.Call("RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
+			f.Call("RotateSecretKey", fleet.RotateSecretKeyRequest{}, nil)
 
-			former, root := f.rootKey()
-			change := f.rootChange()
-			defer change.API.Close()
-			_, err := change.Rotate(f.t.Context(), former, root)
-			testcheck.NoError(f.t, err)
+			former, root := f.RootKey()
+			change := &rootkeys.Change{
+				API:        c,
+				Now:        f.Now,
+				Path:       filepath.Join(f.Dir, "next.key"),
+				Warn:       func([]fleet.Warning) {},
+				Passphrase: func(bool) ([]byte, error) { return nil, nil },
+				Confirm:    func(*rootkeys.Impact) error { return nil },
+			}
+			_, err := change.Rotate(f.T.Context(), former, root)
+			testcheck.NoError(f.T, err)
 		},
 		"edits and a restart of the leader": func(f *stateFleet, _ *client.Client) {
-			book := RunbookOf("book", ShellStep("other", "n5", "bad"))
+			book := sim.Runbook("book", sim.ShellStep("other", "n5", "bad"))
 			book.Expect = 1
-			f.define(fleet.RunbookType, book)
+			f.Define(fleet.RunbookType, book)
 
-			edited := ManyWindows(f.t, 1, hourly)[0]
+			edited := sim.ManyWindows(f.T, 1, sim.Hourly)[0]
 			edited.Name, edited.Expect = "window", 1
-			f.define(fleet.WindowType, edited)
+			f.Define(fleet.WindowType, edited)
 
-			leader := f.leader()
-			f.crash(leader)
-			f.start(leader)
+			leader := f.Leader()
+			f.Crash(leader)
+			f.Start(leader)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			checkRunsOutlast(t, 3, simulationOptions{}, administer)
+			checkRunsOutlast(t, 3, sim.Options{}, administer)
 		})
 	}
 }
@@ -104,36 +113,36 @@ func TestRunsOutlastTheUpgradeOfAVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	levels := map[string]uint32{"n1": entry.TrustLevel - 1}
-	checkRunsOutlast(t, 3, simulationOptions{levels: levels}, func(f *stateFleet, c *client.Client) {
+	checkRunsOutlast(t, 3, sim.Options{Levels: levels}, func(f *stateFleet, c *client.Client) {
 		runsAtRisk := func() int {
-			plan, err := voterplan.PlanRemoval(f.trust(c), []fleet.NodeID{f.id("n2"), f.id("n3")}, false, f.now())
-			testcheck.NoError(f.t, err)
-			runs, err := (&voters.Change{API: c, Trust: f.trust(c)}).RunsAtRisk(f.t.Context(), plan)
-			testcheck.NoError(f.t, err)
+			plan, err := voterplan.PlanRemoval(f.Trust(c), []fleet.NodeID{f.ID("n2"), f.ID("n3")}, false, f.Now())
+			testcheck.NoError(f.T, err)
+			runs, err := (&voters.Change{API: c, Trust: f.Trust(c)}).RunsAtRisk(f.T.Context(), plan)
+			testcheck.NoError(f.T, err)
 			return len(runs)
 		}
 		if got := runsAtRisk(); got != 3 {
-			f.t.Errorf("below level 8, got %d runs at risk, want all 3", got)
+			f.T.Errorf("below level 8, got %d runs at risk, want all 3", got)
 		}
 
-		f.crash("n1")
+		f.Crash("n1")
 		levels["n1"] = entry.MaxLevel
-		f.start("n1")
-		f.wait(time.Minute, "the level rises", func() bool { return f.store().Features() == entry.MaxLevel })
+		f.Start("n1")
+		f.Await(time.Minute, "the level rises", func() bool { return f.store().Features() == entry.MaxLevel })
 
 		if got := runsAtRisk(); got != 0 {
-			f.t.Errorf("at level 8, got %d runs at risk, want none", got)
+			f.T.Errorf("at level 8, got %d runs at risk, want none", got)
 		}
 	})
 }
 
 // checkRunsOutlast calls administer in a fleet of five hosts, while work is running on n4 and n5.
-func checkRunsOutlast(t *testing.T, voterCount int, o simulationOptions, administer func(*stateFleet, *client.Client)) {
+func checkRunsOutlast(t *testing.T, voterCount int, o sim.Options, administer func(*stateFleet, *client.Client)) {
 	withState(t, voterCount, 5-voterCount, o, func(f *stateFleet) {
 		f.sharedScripts = true // the three runs are meant to overlap
 		runs := startWorkOfEachKind(f)
 
-		c := f.client()
+		c := f.Client()
 		defer c.Close()
 		administer(f, c)
 		for _, run := range runs {
@@ -143,7 +152,7 @@ func checkRunsOutlast(t *testing.T, voterCount int, o simulationOptions, adminis
 		}
 
 		for _, run := range runs {
-			got := f.awaitRecord(run.ID, func(e *fleet.Execution) bool { return !e.Open() })
+			got := awaitRecord(f.Fleet, run.ID, func(e *fleet.Execution) bool { return !e.Open() })
 			if got.Status != fleet.ExecutionSuccess || len(got.Steps) != 2 {
 				t.Errorf("%s: got %s after %d steps (%s), want Success after 2", run.Type, got.Status, len(got.Steps), got.Reason)
 			}
@@ -154,24 +163,22 @@ func checkRunsOutlast(t *testing.T, voterCount int, o simulationOptions, adminis
 // startWorkOfEachKind starts a window, a rollout and a runbook, and returns them once each has sent
 // the first of its two commands.
 func startWorkOfEachKind(f *stateFleet) (runs []*state.Execution) {
-	f.mu.Lock()
-	f.childDuration = 30 * time.Second
-	f.mu.Unlock()
-	targets := []fleet.WindowTarget{{Nodes: []string{"n4", "n5"}, InstanceIds: []fleet.NodeID{f.id("n4"), f.id("n5")}}}
+	f.SetRunTime(30 * time.Second)
+	targets := []fleet.WindowTarget{{Nodes: []string{"n4", "n5"}, InstanceIds: []fleet.NodeID{f.ID("n4"), f.ID("n5")}}}
 	slices.Sort(targets[0].InstanceIds)
 
 	// With rate control, n4 or n5 still waits for its turn when the voters change.
-	w := hourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
+	w := sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "1"}, fleet.WindowTask{Name: "second"})
 	w.Targets = targets
-	f.put("window", w)
-	f.call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "window"}, nil)
+	f.CreateWindow("window", w)
+	f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "window"}, nil)
 
 	f.associate("state", &fleet.Association{Script: "echo state", Schedule: "rate(1 day)", Targets: targets})
 
-	f.define(fleet.RunbookType, RunbookOf("book", ShellStep("first", "n4", "echo first"), ShellStep("second", "n5", "echo second")))
-	f.startRunbook("book")
+	f.Define(fleet.RunbookType, sim.Runbook("book", sim.ShellStep("first", "n4", "echo first"), sim.ShellStep("second", "n5", "echo second")))
+	startRunbook(f.Fleet, "book")
 
-	f.wait(time.Minute, "three runs have started", func() bool {
+	f.Await(time.Minute, "three runs have started", func() bool {
 		runs = slices.DeleteFunc(f.store().OpenExecutions(), func(e *state.Execution) bool { return len(e.Steps) == 0 })
 		return len(runs) == 3
 	})
@@ -183,11 +190,11 @@ func followerThatSigned(f *stateFleet) string {
 	store := f.store()
 	for _, signature := range store.OpenExecutions()[0].Signatures {
 		for _, voter := range store.Trust().Voters {
-			if name := store.NodeName(voter.Node); voter.Key.ID() == signature.Key && name != f.leader() {
+			if name := store.NodeName(voter.Node); voter.Key.ID() == signature.Key && name != f.Leader() {
 				return name
 			}
 		}
 	}
-	f.t.Fatal("only the leader signed the run, want two voters")
+	f.T.Fatal("only the leader signed the run, want two voters")
 	return ""
 }
