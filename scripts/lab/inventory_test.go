@@ -49,6 +49,17 @@ func TestInventory(t *testing.T) {
 	l.Wait("the package to be known", 10*time.Second, func() bool { return slices.Equal(query(sample), want) })
 	t.Logf("known after %s", time.Since(began).Round(100*time.Millisecond))
 
+	// systemd marks neither of these services as failed: one waits for its restart, and one has just had it.
+	host.Sh(`systemd-run -u lab-waiting -p Restart=always -p RestartSec=1h false
+		systemd-run -u lab-looping -p Restart=always -p RestartSec=0 sh -c 'echo >>/run/starts; [ $(wc -l </run/starts) -gt 3 ] && exec sleep 1h'
+		printf '[Mount]\nWhat=none\nWhere=/lab\nType=nonesuch\n' >/run/systemd/system/lab.mount
+		systemctl daemon-reload; ! systemctl start lab.mount`).OK()
+	l.Wait("the crash loops and the failed mount to be known", time.Minute, func() bool {
+		asked.CollectInventory()
+		failed := query("SELECT name FROM service WHERE (status = 'failed' OR Restarts >= 3) AND name LIKE 'lab%' ORDER BY 1")
+		return slices.Equal(failed, []string{"lab-looping.service", "lab-waiting.service", "lab.mount"})
+	})
+
 	host.Sh("hostname " + asked.Name()).OK()
 	asked.CollectInventory()
 	names := query("SELECT node, computername FROM instance ORDER BY node")

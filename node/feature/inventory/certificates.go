@@ -59,7 +59,18 @@ func (h host) certificates(ctx context.Context) ([]inventoryspec.Certificate, er
 			return nil, err
 		}
 	}
+	if len(search.found) > maxCertificates { // the others could be the ones that expire
+		return nil, fmt.Errorf("more than %d certificates under %s", maxCertificates, strings.Join(certificateDirs, ", "))
+	}
 	return search.found, nil
+}
+
+// SearchesForCertificate reports whether a Linux host would find a certificate at this path. It is true
+// for anything but an absolute path, such as a certificate store of Windows.
+func SearchesForCertificate(name string) bool {
+	contains := func(dir string) bool { return strings.HasPrefix(name, dir+"/") }
+	searched := slices.ContainsFunc(certificateDirs, contains) && !slices.ContainsFunc(certificateSkipDirs, contains)
+	return searched || !strings.HasPrefix(name, "/")
 }
 
 // certificateSearch is the state of one walk through certificateDirs.
@@ -90,7 +101,7 @@ func (s *certificateSearch) addFile(name string) {
 	}
 
 	for _, c := range parseCertificates(content) {
-		if s.seen[c.Fingerprint] || len(s.found) >= maxCertificates {
+		if s.seen[c.Fingerprint] || len(s.found) > maxCertificates {
 			continue
 		}
 		c.Path = name

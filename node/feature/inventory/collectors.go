@@ -37,11 +37,13 @@ type nativeCollectors map[string]func(context.Context) (inventoryspec.Content, e
 func (i *Inventory) collectors(h host) []*collector {
 	i.replaced = &replacedWatch{host: h, previous: i.previousPackages}
 	files := func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) }
+	patterns := func() ([]inventoryspec.FilePattern, error) { return filePatterns(i.folder) }
 
 	portable := []*collector{
 		{typ: "AWS:InstanceInformation", collect: collectRows(i.instanceSource(h))},
 		{typ: "AWS:Network", collect: collectRows(withContext(h.network))},
 		{typ: "AWS:File", collect: collectRows(files)},
+		{typ: inventoryspec.FilePatternType, collect: collectSortedRows(withContext(patterns))},
 	}
 	linuxOnly := []*collector{
 		{typ: "AWS:Application", packages: true, collect: collectRows(h.applicationSource())},

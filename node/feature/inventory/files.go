@@ -28,10 +28,11 @@ import (
 )
 
 const (
-	maxFiles    = 500 // matching files; AWS has the same limit
-	maxPatterns = 100
-	maxHashed   = 1 << 20  // size of the largest file that is hashed
-	maxHashing  = 32 << 20 // total bytes hashed per collection
+	maxFiles     = 500 // matching files; AWS has the same limit
+	maxPatterns  = 100
+	maxRecursive = 2        // occurrences of ** in a pattern; each one multiplies the work of matchParts
+	maxHashed    = 1 << 20  // size of the largest file that is hashed
+	maxHashing   = 32 << 20 // total bytes hashed per collection
 )
 
 // patternFile is the file in the inventory directory that lists the patterns, one per line.
@@ -60,11 +61,49 @@ func (h host) files(ctx context.Context, folder string) ([]inventoryspec.File, e
 		if hasDrive(p[0]) { // remove the slash that parsePattern put before the drive
 			base = filepath.Clean(strings.TrimPrefix(p.base(), "/") + "/")
 		}
+
+		// WalkDir follows a link only with a trailing separator. /bin and /lib are often links.
+		if p.base() != p.String() {
+			base = strings.TrimSuffix(base, string(filepath.Separator)) + string(filepath.Separator)
+		}
 		if err := search.walk(ctx, base, p); err != nil {
 			return nil, err
 		}
 	}
 	return search.files, nil
+}
+
+// filePatterns lists the patterns in patternFile.
+func filePatterns(folder string) (rows []inventoryspec.FilePattern, _ error) {
+	patterns, err := readPatterns(filepath.Join(folder, patternFile))
+	for _, p := range patterns {
+		rows = append(rows, inventoryspec.FilePattern{Pattern: p.String()})
+	}
+	return rows, err
+}
+
+// PatternCovers reports whether a host with a reported pattern lists a file with this name in the
+// directory dir, or with anyDepth also below it. An empty dir or name stands for any. Like queries, it
+// ignores case.
+func PatternCovers(reported, dir, name string, anyDepth bool) bool {
+	p := pattern(pathParts(strings.ToLower(reported)))
+	if strings.Count(reported, "**") > maxRecursive {
+		return false // parsePattern rejects it, so it is not from a real agent
+	}
+
+	dir, name = strings.ToLower(dir), strings.ToLower(name)
+	folders, file := p[:len(p)-1], p[len(p)-1]
+	switch {
+	case name != "" && !matchComponent(file, name):
+		return false
+	case dir == "":
+		return true
+	case anyDepth:
+		return p.mayMatchBelow(dir)
+	}
+
+	// The name is settled, so compare the directories with any name after them.
+	return slices.Concat(folders, pattern{"*"}).match(path.Join(dir, "file"))
 }
 
 // A fileSearch collects the files that match patterns. Its limits apply to all patterns together.
@@ -215,7 +254,7 @@ func parsePattern(s string) (pattern, error) {
 		s += "/*"
 	}
 	p := pattern(strings.Split(path.Clean(s)[1:], "/"))
-	if strings.Count(s, "**") > 2 { // each one multiplies the work of matchParts
+	if strings.Count(s, "**") > maxRecursive {
 		return nil, fmt.Errorf("%.80q has more than two **", s)
 	}
 	for _, part := range p {

@@ -60,8 +60,8 @@ func TestMacRows(t *testing.T) {
 	equal(t, rows, []string{
 		"Bare||||||||||||app|||", "Safari||apple|18.1||||universal|||18.1||app|||", "org.my tool|||2.10|||2023-11-14T22:14:00Z||||2.10||pkg|||",
 		"Apple M2|8|8||1|false|8589934592||Apple Inc.|Mac14,3|S1|none",
-		"crashed||Failed|", "damaged||Stopped|", "failed job||Failed|", "idle||Stopped|Disabled",
-		"org.demand||Stopped|Manual", "org.off||Stopped|Disabled", "org.web||Running|Automatic",
+		"crashed||Failed||", "damaged||Stopped||", "failed job||Failed||", "idle||Stopped|Disabled|",
+		"org.demand||Stopped|Manual|", "org.off||Stopped|Disabled|", "org.web||Running|Automatic|",
 	})
 }
 

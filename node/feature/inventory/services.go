@@ -27,10 +27,12 @@ func (h host) services(ctx context.Context) ([]inventoryspec.Service, error) {
 	return nil, fmt.Errorf("%w: neither systemd nor OpenRC is running", inventoryspec.ErrUnsupported)
 }
 
-// systemdServices selects the services among units, and resolves their aliases.
+// systemdServices selects the services among units, and resolves their aliases. Like "systemctl
+// --failed", it includes other units that have failed, such as mounts.
 func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []inventoryspec.Service {
 	services := slices.DeleteFunc(joinUnits(units, files), func(s inventoryspec.Service) bool {
-		return !strings.HasSuffix(s.Name, ".service")
+		otherFailure := s.Status == "Failed" && slices.Contains(service.UnitTypes, path.Ext(s.Name))
+		return !strings.HasSuffix(s.Name, ".service") && !otherFailure
 	})
 
 	// systemd lists a unit under its main name only. An alias is a symbolic link to the
@@ -72,12 +74,21 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []inventory
 		if u.Load == "not-found" && u.Active != "failed" {
 			continue // referenced by another unit, but not installed
 		}
-		list = append(list, inventoryspec.Service{
+		row := inventoryspec.Service{
 			Name:        u.Name,
 			DisplayName: u.Description,
 			Status:      unitStatus(u.Active, u.Sub),
 			StartType:   start,
-		})
+		}
+
+		// systemd calls a service in a crash loop "activating", unless the loop is fast enough for its start limit.
+		if u.Restarts.AfterFailure {
+			row.Status = "Failed"
+		}
+		if u.Restarts.Count > 0 && u.Restarts.SinceStart < Every {
+			row.Restarts = inventoryspec.N(u.Restarts.Count)
+		}
+		list = append(list, row)
 	}
 
 	// The remaining unit files are not loaded.

@@ -298,7 +298,7 @@ func TestAgainstSystemctl(t *testing.T) {
 		}
 	}
 	for _, s := range list {
-		if !known[s.Name] {
+		if !known[s.Name] && strings.HasSuffix(s.Name, ".service") {
 			t.Errorf("the inventory has %s, systemctl does not", s.Name)
 		}
 	}

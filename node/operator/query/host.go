@@ -33,7 +33,7 @@ type Part struct {
 // onlyByName lists the tables that OfHost leaves out by default.
 var onlyByName = []string{
 	"application", "association", "file", "patch", "patch_summary", "patch_change", "service",
-	"session_policy", "windows_update", "repository", "replaced", "scap_summary", "scap_result", "component",
+	"session_policy", "windows_update", "repository", "replaced", "scap_summary", "scap_result", "component", "file_pattern",
 }
 
 // OfHost returns the named types of a host's inventory. By default it returns all types except

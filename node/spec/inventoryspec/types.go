@@ -10,7 +10,7 @@ var Types = []Type{
 	typeOf[System]("AWS:InstanceDetailedInformation", "system", "processors, memory and hardware vendor; one row"),
 	typeOf[Application]("AWS:Application", "application", "installed packages and applications"),
 	typeOf[Network]("AWS:Network", "network", "network interfaces; one row per address"),
-	typeOf[Service]("AWS:Service", "service", "system services and their status"),
+	typeOf[Service]("AWS:Service", "service", "system services and their status; other systemd units if they have failed"),
 	typeOf[File]("AWS:File", "file", "files that match the patterns in the host's inventory directory"),
 	typeOf[PatchSummary]("AWS:PatchSummary", "patch_summary", "counts of installed, missing and failed patches; one row"),
 	typeOf[Patch]("AWS:PatchCompliance", "patch", "patches and whether they are installed"),
@@ -30,6 +30,7 @@ var Types = []Type{
 	typeOf[ScapSummary](ScapSummaryType, "scap_summary", "the last hardening scan of each profile"),
 	typeOf[ScapResult](ScapResultType, "scap_result", "the result of each rule in those scans"),
 	typeOf[Component](ComponentType, "component", "software packages from fleet package put"),
+	typeOf[FilePattern](FilePatternType, "file_pattern", "the patterns that select the rows of the table file"),
 }
 
 // WindowsUpdateType is reported by Windows hosts only.
@@ -108,6 +109,7 @@ type Service struct {
 	DisplayName string `help:"one-line description"`
 	Status      string `help:"Running, Exited, Stopped, Failed, Starting, Stopping or Paused"`
 	StartType   string `help:"Automatic, Manual or Disabled"`
+	Restarts    Number `help:"automatic restarts by systemd; empty once it has run for 10 minutes" trailing:"true"`
 }
 
 // WindowsUpdate is a row of the inventory type AWS:WindowsUpdate.
@@ -129,6 +131,14 @@ type File struct {
 	Owner            string    `help:"account that owns it"`
 	OwnerGroup       string    `help:"group that owns it"`
 	SHA256           string    `help:"checksum of the content; empty for large files"`
+}
+
+// FilePatternType tells a file that does not exist from one that the host does not look for.
+const FilePatternType = "Fleet:FilePattern"
+
+// FilePattern is a row of the inventory type Fleet:FilePattern.
+type FilePattern struct {
+	Pattern string `help:"a line of the file \"files\" in the host's inventory directory: /etc/nginx/**/*.conf"`
 }
 
 // Kernel is a row of the inventory type Fleet:Kernel.

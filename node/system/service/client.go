@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/godbus/dbus/v5"
 )
@@ -119,12 +120,24 @@ type LoadedUnit struct {
 	Job                                           uint32
 	JobType                                       string
 	JobPath                                       dbus.ObjectPath
+
+	Restarts Restarts `dbus:"-"`
 }
+
+// Restarts describes the automatic restarts of a service that is meant to be running.
+type Restarts struct {
+	Count        uint32        // since the last manual start; always 0 before systemd 235
+	SinceStart   time.Duration // how long ago the last run started
+	AfterFailure bool          // the last run has failed, and systemd is waiting to start the next
+}
+
+// UnitTypes are the suffixes of the units that ListUnits asks for.
+var UnitTypes = []string{".service", ".mount", ".automount", ".swap", ".socket", ".timer", ".path"}
 
 // UnitFile is a row of ListUnitFiles.
 type UnitFile struct{ Path, State string }
 
-// ListUnits lists services over D-Bus. Older versions of systemd also return other units.
+// ListUnits lists the units of UnitTypes over D-Bus. Older versions of systemd also return other units.
 func ListUnits(ctx context.Context, socket string) ([]LoadedUnit, []UnitFile, error) {
 	bus, err := dbus.Dial("unix:path="+dbus.EscapeBusAddressValue(socket), dbus.WithContext(ctx))
 	if err != nil {
@@ -135,24 +148,70 @@ func ListUnits(ctx context.Context, socket string) ([]LoadedUnit, []UnitFile, er
 		return nil, nil, fmt.Errorf("query systemd: %w", err)
 	}
 	manager := bus.Object("org.freedesktop.systemd1", "/org/freedesktop/systemd1")
-	return ListUnitsWith(func(method string, result any, args ...any) error {
+	units, files, err := ListUnitsWith(func(method string, result any, args ...any) error {
 		return manager.CallWithContext(ctx, "org.freedesktop.systemd1.Manager."+method, 0, args...).Store(result)
 	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for i, u := range units {
+		if !strings.HasSuffix(u.Name, ".service") || (u.Active != "active" && u.Active != "activating") {
+			continue
+		}
+		object := bus.Object("org.freedesktop.systemd1", u.Path)
+		units[i].Restarts, err = readRestarts(u, func(property string, value any) error {
+			const get = "org.freedesktop.DBus.Properties.Get"
+			return object.CallWithContext(ctx, get, 0, "org.freedesktop.systemd1.Service", property).Store(value)
+		})
+		if err != nil {
+			return nil, nil, fmt.Errorf("query systemd about %s: %w", u.Name, err)
+		}
+	}
+	return units, files, nil
+}
+
+// readRestarts reads the restarts of a service from its D-Bus properties.
+func readRestarts(u LoadedUnit, get func(property string, value any) error) (r Restarts, err error) {
+	read := func(property string, value any) {
+		// systemd itself rejects a property that it is too old for, or a unit that has just gone.
+		if failure := get(property, value); failure != nil && !errors.As(failure, new(dbus.Error)) {
+			err = failure
+		}
+	}
+
+	if strings.Contains(u.Sub, "auto-restart") {
+		result := "success"
+		read("Result", &result)
+		r.AfterFailure = result != "success"
+	}
+
+	read("NRestarts", &r.Count)
+	if r.Count > 0 {
+		var microseconds uint64
+		read("ExecMainStartTimestampMonotonic", &microseconds)
+		r.SinceStart = max(0, monotonicNow()-time.Duration(microseconds)*time.Microsecond)
+	}
+	return r, err
 }
 
 // ListUnitsWith lists services through calls to systemd's manager.
 func ListUnitsWith(call func(method string, result any, args ...any) error) (units []LoadedUnit, files []UnitFile, _ error) {
-	list := func(method string, result any) error {
-		err := call(method+"ByPatterns", result, []string{}, []string{"*.service"})
+	list := func(method string, result any, types []string) error {
+		var patterns []string
+		for _, suffix := range types {
+			patterns = append(patterns, "*"+suffix)
+		}
+		err := call(method+"ByPatterns", result, []string{}, patterns)
 		if errors.As(err, new(dbus.Error)) { // older systemd, as on Amazon Linux 2, has no such method
 			err = call(method, result)
 		}
 		return err
 	}
-	if err := list("ListUnits", &units); err != nil {
+	if err := list("ListUnits", &units, UnitTypes); err != nil {
 		return nil, nil, fmt.Errorf("list systemd units: %w", err)
 	}
-	if err := list("ListUnitFiles", &files); err != nil {
+	if err := list("ListUnitFiles", &files, []string{".service"}); err != nil {
 		return nil, nil, fmt.Errorf("list systemd unit files: %w", err)
 	}
 	return units, files, nil

@@ -35,6 +35,7 @@ const inventoryTitles = new Map([
   ["cve", "Known vulnerabilities"],
   ["disk", "Disks"],
   ["file", "Files"],
+  ["file_pattern", "File patterns"],
   ["instance", "Operating system"],
   ["kernel", "Kernels"],
   ["mount", "File systems"],

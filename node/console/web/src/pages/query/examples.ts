@@ -9,7 +9,7 @@ export const examples: readonly (readonly [sql: string, title: string])[] = [
     "Versions of a package",
   ],
   ["SELECT node, path, UsedPercent\nFROM mount\nORDER BY UsedPercent DESC\nLIMIT 20", "Fullest file systems"],
-  ["SELECT node, name\nFROM service\nWHERE status = 'failed'", "Failed services"],
+  ["SELECT node, name\nFROM service\nWHERE status = 'failed' OR Restarts >= 3", "Failed services"],
   [
     "SELECT node, port, program\nFROM port\nWHERE address IN ('0.0.0.0', '::')\nORDER BY port, node",
     "Ports open on all addresses",
