@@ -189,7 +189,7 @@ func (q *queryRun) addCollations() error {
 		collate := func(x, y []byte) int { return compare(boundedText(x), boundedText(y)) }
 		err = errors.Join(err, q.db.CreateCollation(name, collate))
 	}
-	if err != nil {
+	if err := errors.Join(err, q.addCustomTypes()); err != nil {
 		return err
 	}
 	return q.readManagers(o)

@@ -99,3 +99,22 @@ func FuzzOperands(f *testing.F) {
 		}
 	})
 }
+
+// No text makes the search for comparisons and clauses leave the query.
+func FuzzComparisons(f *testing.F) {
+	f.Add(`SELECT max(a) AS b FROM (SELECT * FROM x) WHERE labels->>'k' IN ('a', 1) AND 1 BETWEEN a AND CASE a WHEN 1 THEN 2 END LIMIT 1`)
+	f.Add("a IN ( a BETWEEN")
+	f.Add(") AS a coalesce(a, SELECT FROM (")
+	f.Fuzz(func(t *testing.T, sql string) {
+		all := tokenize(sql)
+		all.computedNames()
+		all.firstSubquery(all.selects(span{0, len(all) - 1}))
+		for _, c := range all.comparisons(map[string]bool{"a": true, "labels": true}) {
+			for _, s := range c.others {
+				if s.first <= s.last && (s.first < 0 || s.last >= len(all)) {
+					t.Errorf("%q: got an operand at the tokens %v, want it within %d", sql, s, len(all))
+				}
+			}
+		}
+	})
+}

@@ -59,6 +59,11 @@ func TestDocumentedQueries(t *testing.T) {
 	})
 	for _, q := range questions {
 		r, err := h.ask(f, strings.ReplaceAll(q[2], `\|`, "|"), "")
+		if err == nil && r.Columns[0] == "node" {
+			if verdicts, warnings := h.judge(t, f, q[2]); verdicts != "sick" || len(warnings) > 0 {
+				t.Errorf("%s as a rule: got %q with the warnings %q, want the host sick alone", q[1], verdicts, warnings)
+			}
+		}
 		switch {
 		case err != nil:
 			t.Errorf("%s %s: %v", q[1], q[2], err)
@@ -78,8 +83,8 @@ func TestDocumentedQueries(t *testing.T) {
 	}
 	tell("racked", map[string]inventoryspec.Content{"Custom:Rack": {Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}})
 	for _, q := range others {
-		if _, err := h.ask(f, q[1]+q[2], ""); err != nil {
-			t.Errorf("%s: %v", q[0], err)
+		if _, warnings := h.judge(t, f, q[1]+q[2]); len(warnings) > 0 {
+			t.Errorf("%s: got the warnings %q, want none", q[0], warnings)
 		}
 	}
 }

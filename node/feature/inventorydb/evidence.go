@@ -53,6 +53,15 @@ func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 		return err
 	}
 
+	if err := q.requireFiles(nodes); err != nil {
+		return err
+	}
+	if q.request.ListNodes {
+		if err := q.requireValues(); err != nil {
+			return err
+		}
+	}
+
 	types := slices.Sorted(maps.Keys(q.asked))
 	needsReports := len(types) > 0 || q.readsReportView() // if not, no host can be unknown
 	tracked, err := q.assessPastDay(r, needsReports)
@@ -154,8 +163,8 @@ func (q *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan p
 	}
 }
 
-// applyDoubts marks a host with a current report as unknown if its associations, exposure or
-// hardening could not be assessed.
+// applyDoubts marks a host with a current report as unknown if its associations could not be
+// assessed, or if there is a doubt about it.
 func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
 	readsAssociations := q.asked[inventoryspec.AssociationType]
 	associationProblem := q.unassessed[u.InstanceId]

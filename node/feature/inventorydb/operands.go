@@ -28,7 +28,9 @@ var sqlToken = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?(?:\*/|$)|(?:'[^']*')+|(?:
 
 type token struct {
 	text       string // in lower case
+	original   string
 	start, end int
+	partner    int // the matching token of a parenthesis, CASE or END; otherwise its own position
 }
 
 type tokens []token
@@ -37,10 +39,30 @@ type tokens []token
 func tokenize(sql string) (all tokens) {
 	for _, m := range sqlToken.FindAllStringIndex(sql, -1) {
 		if text := sql[m[0]:m[1]]; !strings.HasPrefix(text, "--") && !strings.HasPrefix(text, "/*") {
-			all = append(all, token{strings.ToLower(text), m[0], m[1]})
+			all = append(all, token{text: strings.ToLower(text), original: text, start: m[0], end: m[1], partner: len(all)})
 		}
 	}
+	all.pair()
 	return all
+}
+
+// pair sets the partners of the tokens that open and close a group. A column can be named End, so
+// that word closes only a CASE.
+func (t tokens) pair() {
+	var open []int
+	for i := range t {
+		if t.is(i, "( case") {
+			open = append(open, i)
+			continue
+		}
+		if len(open) == 0 {
+			continue
+		}
+		if last := open[len(open)-1]; t.is(i, ")") || (t.is(i, "end") && t.is(last, "case")) {
+			t[i].partner, t[last].partner = last, i
+			open = open[:len(open)-1]
+		}
+	}
 }
 
 // at returns the text of a token; ";" outside the query.
@@ -52,7 +74,14 @@ func (t tokens) at(i int) string {
 }
 
 // is reports whether a token is one of the space-separated words.
-func (t tokens) is(i int, words string) bool { return slices.Contains(strings.Fields(words), t.at(i)) }
+func (t tokens) is(i int, words string) bool {
+	for word := range strings.SplitSeq(words, " ") {
+		if word == t.at(i) {
+			return true
+		}
+	}
+	return false
+}
 
 const (
 	ordering = "< <= > >="
@@ -113,11 +142,10 @@ func (t tokens) isOnlyCompared(o operand) bool {
 		}
 	}
 
-	isString := func(i int) bool { return t.at(i)[0] == '\'' }
 	ordered := t.is(o.before, ordering) || t.is(o.after, ordering+" between")
 	notBetween := t.is(o.after, "not") && t.is(o.after+1, "between")
-	stringOnLeft := t.is(o.before, equality) && isString(o.before-1)
-	stringOnRight := t.is(o.after, equality) && isString(o.after+1)
+	stringOnLeft := t.is(o.before, equality) && t.isString(o.before-1)
+	stringOnRight := t.is(o.after, equality) && t.isString(o.after+1)
 	return ordered || notBetween || stringOnLeft || stringOnRight
 }
 
@@ -176,21 +204,27 @@ func (t tokens) comparedValues(o operand) (positions []int) {
 // compile the query once for each.
 const maxSpellings = 32
 
-// tagVersions returns the query with a tag before each compared package version, as shown at the top
-// of this file. If the rewritten query does not compile, the original is returned.
-func (q *queryRun) tagVersions() string {
-	spellings := q.operandsToTag()
-	if len(spellings) == 0 {
-		return q.request.Query
+// tagVersions returns the query with the replacements in typed, and with a tag before each compared
+// package version, as shown at the top of this file. It leaves out what does not compile.
+func (q *queryRun) tagVersions(typed map[operand]string) string {
+	all := maps.Clone(typed)
+	if spellings := q.operandsToTag(); len(spellings) > 0 {
+		maps.Copy(all, q.taggedExpressions(spellings))
 	}
 
-	tags := q.taggedExpressions(spellings)
-	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
-	tagged := q.substitute(inOrder, func(o operand) string { return tags[o] })
-	if compiles := q.references(tagged) != nil; !compiles {
-		return q.request.Query // for example, the ORDER BY of a UNION takes no expressions
+	// The tags can fail, for example because the ORDER BY of a UNION takes no expressions.
+	for _, replacements := range []map[operand]string{all, typed} {
+		if len(replacements) == 0 {
+			break
+		}
+		inOrder := slices.SortedFunc(maps.Keys(replacements), func(x, y operand) int { return x.first - y.first })
+		inOrder = slices.CompactFunc(inOrder, func(x, y operand) bool { return x.first == y.first })
+		rewritten := q.substitute(inOrder, func(o operand) string { return replacements[o] })
+		if q.references(rewritten) != nil {
+			return rewritten
+		}
 	}
-	return tagged
+	return q.request.Query
 }
 
 // qualifier returns the text before the operand's column name, such as "a.", or "".

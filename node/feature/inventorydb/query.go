@@ -5,8 +5,10 @@ package inventorydb
 //
 //  1. Create the temporary views that the query reads, such as "application" (queryviews.go).
 //  2. Make the connection read-only with an authorizer, which also records what the query reads.
-//  3. Rewrite comparisons of package versions to use the package manager's order (operands.go).
+//  3. Rewrite comparisons of package versions to use the package manager's order (operands.go), and
+//     those of custom values to use their type (customvalues.go).
 //  4. Run the query, and add the hosts whose data is missing or stale (evidence.go).
+//  5. Warn of conditions that cannot match (mistakes.go).
 
 import (
 	"cmp"
@@ -182,6 +184,15 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	if err := a.addHostCoverage(result, f.host.Stamp()); err != nil {
 		return nil, err
 	}
+
+	mistakes, err := a.findMistakes()
+	if err != nil {
+		return nil, err
+	}
+	if q.ListNodes {
+		mistakes = append(mistakes, a.hiddenRows(len(result.Rows))...)
+	}
+	reportMistakes(result, mistakes)
 	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
 	return result, nil
 }
@@ -200,11 +211,15 @@ type queryRun struct {
 	order  *packageOrder
 	tagged string // the query as it is run: see tagVersions
 
+	conditions    []condition                // the tests of columns in the query
+	computedNames map[string]bool            // set by inheritedColumn
+	labels        map[string]map[string]bool // set by labelsInUse
+
 	emptyViews string // SQL for checkNames
 	hostsOfDay int    // the number of hosts on a past day, regardless of Only
 
 	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
-	doubts     map[fleet.NodeID]string // why a host's exposure or hardening is unknown
+	doubts     map[fleet.NodeID]string // why a host's exposure, hardening, files or values are unknown
 	exposure   *exposure               // set if the query names the table "cve"
 }
 
@@ -250,7 +265,8 @@ func (q *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
 		return err
 	}
 
-	q.tagged = q.tagVersions()
+	q.readConditions(tables)
+	q.tagged = q.tagVersions(q.typedExpressions())
 	if q.request.Scope != nil && q.tagged != q.request.Query {
 		return q.checkNames(ctx, q.tagged)
 	}
