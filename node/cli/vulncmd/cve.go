@@ -228,8 +228,16 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}})
 	noteUnknown(env, r.Unknown)
+	if notAffected, _ := countOthers(r); notAffected > 0 {
+		env.Notes([]string{blindSpots})
+	}
 	return cmp.Or(printErr, exitIfStrict(c, r))
 }
+
+// blindSpots qualifies "not affected". An interpreter closes a module after reading it, so nothing on
+// the host shows which version it has loaded.
+const blindSpots = `"not affected" covers deb and rpm packages, but not containers, snaps or other software. ` +
+	"An interpreter, such as Python, Perl or Java, keeps running a module that it loaded before an update until you restart it"
 
 // affectedHosts returns the sorted names of the hosts that have v, unless its risk is accepted there.
 func affectedHosts(v *fleet.Vulnerability) []string {
@@ -265,8 +273,9 @@ func findingTables(v fleet.Vulnerability, unknown []fleet.UnknownFacts) (folded,
 	return folded, perHost
 }
 
-// tally counts the hosts of one CVE. A host that is affected despite incomplete data is not also unknown.
-func tally(r *fleet.DescribeExposureResult) string {
+// countOthers counts the hosts without a finding for one CVE. A host that is affected despite incomplete
+// data is not also unknown.
+func countOthers(r *fleet.DescribeExposureResult) (notAffected, unknown int) {
 	v := r.Vulnerabilities[0]
 	found := map[string]bool{}
 	for _, f := range v.Findings {
@@ -274,13 +283,17 @@ func tally(r *fleet.DescribeExposureResult) string {
 			found[host] = true
 		}
 	}
-	unknown := 0
 	for _, u := range r.Unknown {
 		if !found[u.Name] {
 			unknown++
 		}
 	}
+	return r.Hosts - v.Hosts - v.Accepted - unknown, unknown
+}
 
+// tally counts the hosts of one CVE.
+func tally(r *fleet.DescribeExposureResult) string {
+	v := r.Vulnerabilities[0]
 	text := fmt.Sprintf("%d affected", v.Hosts)
 	if v.Hosts > 0 {
 		text += " (" + fleet.ExposureCounts(v.ByStatus) + ")"
@@ -288,6 +301,6 @@ func tally(r *fleet.DescribeExposureResult) string {
 	if v.Accepted > 0 {
 		text += fmt.Sprintf(", %d accepted", v.Accepted)
 	}
-	notAffected := r.Hosts - v.Hosts - v.Accepted - unknown
+	notAffected, unknown := countOthers(r)
 	return fmt.Sprintf("%s, %d not affected, %d unknown", text, notAffected, unknown)
 }

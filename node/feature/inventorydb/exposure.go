@@ -50,6 +50,8 @@ type exposure struct {
 	namedCVEs []string              // the CVEs that the question names: cve, or those in the text of the query
 	only      func(cve string) bool // selects the CVEs to match
 
+	onlyExploitedRows bool // the SQL of the query selects only known exploited CVEs
+
 	hosts    []*exposedHost
 	index    map[int64]int // of hosts, by exposedHost.key
 	classes  []*hostClass
@@ -72,6 +74,7 @@ func (q *queryRun) computeExposure(cve string, onlyExploited bool, now time.Time
 	}
 
 	x := &exposure{queryRun: q, cve: cve, index: map[int64]int{}}
+	x.onlyExploitedRows = q.tokens.selectsExploited()
 	x.namedCVEs = q.comparedLiterals("cve")
 	if cve != "" {
 		x.namedCVEs = []string{cve}

@@ -173,7 +173,7 @@ func TestUnknownExposure(t *testing.T) {
 	h.want(t, f, "SELECT count(*) FROM node WHERE EXISTS (SELECT 1 FROM \"CVE\")", "", "0"+most)
 	h.want(t, f, "WITH cve AS (SELECT 1) SELECT * FROM cve", "", "1")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}, sshCVE+" []; ?empty; ?new; ?offline; ?old; ?other; ?replaced; ?testing")
-	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?custom; ?empty; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
+	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: kernelCVE}, kernelCVE+" []; ?container; ?custom; ?empty; ?foreign; ?new; ?offline; ?old; ?other; ?testing")
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{CVE: "CVE-2026-9999"}, "CVE-2026-9999 []"+strings.ReplaceAll(all, " ", "; "))
 
 	h.want(t, f, "SELECT node FROM cve WHERE CVE IN ('"+sshCVE+"', 'CVE-2026-9999')", "", all)

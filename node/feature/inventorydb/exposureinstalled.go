@@ -6,6 +6,8 @@ package inventorydb
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ncruces/go-sqlite3"
@@ -147,8 +149,7 @@ func (x *exposure) matchPackage(c *hostClass, p installedPackage) error {
 // something to report, because that is slow, and most packages have no findings.
 func (x *exposure) matchCommonPackage(c *hostClass, p installedPackage) error {
 	findings := x.match(c, p.Package)
-	_, uncertain := x.cveOfOtherStreams(c, p)
-	if len(findings) == 0 && !uncertain {
+	if len(findings) == 0 && x.whyUncertain(c, p, findings) == "" {
 		return nil
 	}
 
@@ -166,22 +167,38 @@ func (x *exposure) addInstalled(c *hostClass, p installedPackage, findings []adv
 		return
 	}
 
-	if cve, found := x.cveOfOtherStreams(c, p); found {
-		const reason = "%s is fixed only in other streams of %s: this one is not affected, or has no fix"
-		x.markUnknown(hosts, fmt.Sprintf(reason, cve, p.Name))
+	if why := x.whyUncertain(c, p, findings); why != "" {
+		x.markUnknown(hosts, why)
 	}
 	x.add(c, p.Package, installedCode, findings, hosts)
 }
 
-// cveOfOtherStreams returns a CVE that the user asked about, and that is fixed only in other streams
-// than p's. An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
-func (x *exposure) cveOfOtherStreams(c *hostClass, p installedPackage) (string, bool) {
+// whyUncertain returns why a package may have a CVE that is not among its findings, or "".
+func (x *exposure) whyUncertain(c *hostClass, p installedPackage, findings []advisory.Finding) string {
 	for _, cve := range x.namedCVEs {
+		// An rpm module has parallel streams, such as nodejs:18 and nodejs:20, with separate fixes.
 		if c.data.OnlyOtherStreams(p.Package, cve) {
-			return cve, true
+			return fmt.Sprintf("%s is fixed only in other streams of %s: this one is not affected, or has no fix", cve, p.Name)
+		}
+
+		isCVE := func(id string) bool { return strings.EqualFold(id, cve) }
+		found := slices.ContainsFunc(findings, func(f advisory.Finding) bool { return isCVE(f.CVE) })
+		if !found && c.data.Release.IsBackport(p.Package) && c.data.Lists(p.Package, isCVE) {
+			return fmt.Sprintf("%.100s %.100s is from backports or a PPA, so its version does not show whether it has %s", p.Name, p.Version, cve)
 		}
 	}
-	return "", false
+	return c.data.WhyLeftOver(p.Package, x.asksAbout)
+}
+
+// asksAbout reports whether a CVE can change the answer to the question.
+func (x *exposure) asksAbout(cve string) bool {
+	if len(x.namedCVEs) > 0 {
+		return slices.ContainsFunc(x.namedCVEs, func(id string) bool { return strings.EqualFold(id, cve) })
+	}
+	if x.onlyExploitedRows {
+		return x.exploited.Describe(cve) != nil
+	}
+	return x.only(cve)
 }
 
 func (x *exposure) collectHosts(hosts hostSet) func(*sqlite3.Stmt) error {

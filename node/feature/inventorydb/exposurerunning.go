@@ -44,7 +44,11 @@ func (x *exposure) matchKernels() error {
 	}
 	var all groups[setup]
 	for i, h := range x.hosts {
-		if h.class == nil || h.container {
+		if h.class == nil {
+			continue
+		}
+		if h.container {
+			x.doubtSharedKernel(h)
 			continue
 		}
 		if x.cve == "" || h.class.data.InKernel(x.cve) {
@@ -59,6 +63,16 @@ func (x *exposure) matchKernels() error {
 		x.matchKernel(k.class, all.hosts[k])
 	}
 	return nil
+}
+
+// doubtSharedKernel makes a container unknown if the question names a CVE of the kernel. Otherwise, its
+// packages can be assessed, and a doubt that nothing can resolve would only hide that.
+func (x *exposure) doubtSharedKernel(h *exposedHost) {
+	for _, cve := range x.namedCVEs {
+		if h.class.data.InKernel(strings.ToUpper(cve)) {
+			h.addDoubt("a container runs the kernel of its machine: check that machine for " + cve)
+		}
+	}
 }
 
 // matchKernel adds the findings of hosts that have the same running and installed kernels.

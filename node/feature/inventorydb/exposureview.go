@@ -185,3 +185,13 @@ func (x *exposure) hasUnrated() bool {
 	}
 	return false
 }
+
+// selectsExploited reports whether an SQL query has the condition "WHERE Exploited", and no alternative.
+func (t tokens) selectsExploited() bool {
+	for _, c := range t.comparisons(map[string]bool{"exploited": true}) {
+		if c.test == truthTest && t.is(c.before, "where and") {
+			return !t.has(span{0, len(t) - 1}, "or union")
+		}
+	}
+	return false
+}

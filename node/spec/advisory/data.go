@@ -41,6 +41,7 @@ type Record struct {
 	Severity  string     `json:"Severity,omitempty"`
 	Streams   []string   `json:"Streams,omitempty"` // the module streams that the summary names
 	Affected  []Affected `json:"Affected,omitempty"`
+	Earlier   []Earlier  `json:"Earlier,omitempty"` // see foreign.go
 }
 
 // Affected is a range of versions of some packages.
@@ -113,6 +114,8 @@ type Data struct {
 	effort map[string]int     // by name; see Effort
 	byCVE  map[string]*Record // the record with the fewest other CVEs
 	kernel map[string]bool    // the CVEs of kernel packages
+
+	earlier map[string][]*Earlier // by name
 }
 
 // Load reads a file from a Writer. Of several versions of a record, the newest counts.
@@ -127,6 +130,8 @@ func Load(r io.Reader) (*Data, error) {
 		effort: map[string]int{},
 		byCVE:  map[string]*Record{},
 		kernel: map[string]bool{},
+
+		earlier: map[string][]*Earlier{},
 	}
 	var records []*Record
 	newest := map[string]int64{} // the latest Modified of each record ID
@@ -193,6 +198,12 @@ func (d *Data) index(r *Record) {
 		}
 		kernel = kernel || slices.ContainsFunc(a.Names, d.Release.namesKernel)
 		a.Names = nil
+	}
+
+	for i := range r.Earlier {
+		e := &r.Earlier[i]
+		e.record = r
+		d.earlier[e.Name] = append(d.earlier[e.Name], e)
 	}
 
 	// The record with the fewest CVEs describes each of them best. One from the vendor's tracker,

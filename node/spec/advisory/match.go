@@ -30,7 +30,7 @@ type Finding struct {
 // Effort returns the number of pairs of a CVE and a version range that Match examines for a package.
 func (d *Data) Effort(p Package) int {
 	name, _ := d.Release.Key(p)
-	return d.effort[name]
+	return d.effort[name] + len(d.earlier[name])
 }
 
 // Lists reports whether any record names the package, for a CVE for which wanted returns true.

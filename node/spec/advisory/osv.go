@@ -257,6 +257,7 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 		record.add(release, channel, a)
 	}
 
+	addEarlier(releases, records)
 	for _, release := range releases {
 		if err := take(release, records[release]); err != nil {
 			return err

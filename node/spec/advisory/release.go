@@ -4,6 +4,7 @@
 //   - data.go stores and loads the records of one release.
 //   - match.go, streams.go and kernel.go decide whether a package is affected.
 //   - modules.go and builds.go handle records that omit a package, or are for another build of it.
+//   - foreign.go recognizes packages that a release's records do not cover.
 //   - definitions.go validates what the log holds: imported sets and accepted risks.
 package advisory
 
