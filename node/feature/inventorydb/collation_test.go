@@ -107,6 +107,7 @@ func FuzzComparisons(f *testing.F) {
 	f.Add(") AS a coalesce(a, SELECT FROM (")
 	f.Fuzz(func(t *testing.T, sql string) {
 		all := tokenize(sql)
+		excludeNulls(sql)
 		all.computedNames()
 		all.firstSubquery(all.selects(span{0, len(all) - 1}))
 		for _, c := range all.comparisons(map[string]bool{"a": true, "labels": true}) {

@@ -1,9 +1,12 @@
 package inventorydb
 
 // A compliance rule must return every host that violates it. This file finds the parts of a rule that
-// drop such rows: LIMIT, and grouping that merges hosts. Both are fine in other queries.
+// drop such rows: LIMIT, grouping that merges hosts, and a NULL after NOT IN.
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // hiddenRows checks the SELECTs that provide a rule's column "node". rows is the size of its result.
 func (q *queryRun) hiddenRows(rows int) (mistakes []mistake) {
@@ -133,9 +136,12 @@ func (q *queryRun) isAggregate(s clauses) bool {
 	}
 	last := max(s["select"].last, s["from"].last, s["where"].last)
 	end := q.tokens[last].end
+	return q.compiles(q.request.Query[:end] + " HAVING 1 " + q.request.Query[end:])
+}
 
-	probe, _, err := q.db.Prepare(q.request.Query[:end] + " HAVING 1 " + q.request.Query[end:])
-	_ = probe.Close() // it never ran, and Close accepts nil
+func (q *queryRun) compiles(sql string) bool {
+	s, _, err := q.db.Prepare(sql)
+	_ = s.Close() // it never ran, and Close accepts nil
 	return err == nil
 }
 
@@ -150,4 +156,43 @@ func (q *queryRun) checkLimit(clause span, rows, depth int) []mistake {
 	notReached := isPlain && depth == 0 && int64(rows) < n
 	text := fmt.Sprintf("LIMIT %.40s can hide hosts that violate the rule: remove it", q.text(clause))
 	return []mistake{{text, !notReached}}
+}
+
+// nullExclusions checks "x NOT IN (SELECT y ...)", which is never true once y is NULL in one row. It runs
+// the rule again without those rows. rows is the size of the original result.
+func (q *queryRun) nullExclusions(rows int) ([]mistake, error) {
+	original := q.tagged
+	withoutNulls := excludeNulls(original)
+	if withoutNulls == original || !q.compiles(withoutNulls) {
+		return nil, nil // it does not compile if a subquery has several columns
+	}
+
+	q.tagged = withoutNulls
+	again, err := q.run()
+	q.tagged = original
+	if err != nil || len(again.Rows) <= rows {
+		return nil, err
+	}
+	const text = "NOT IN finds nothing, because its subquery returns an empty value: add IS NOT NULL to the subquery"
+	return []mistake{{text, true}}, nil
+}
+
+// excludeNulls rewrites each outermost subquery after NOT IN to leave out NULL.
+func excludeNulls(sql string) string {
+	t := tokenize(sql)
+	var b strings.Builder
+	copied := 0
+	for i := 0; i < len(t); i++ {
+		isSubquery := t.is(i-2, "not") && t.is(i-1, "in") && t.is(i, "(") && t.is(i+1, "select with")
+		selectsHosts := t.is(i+2, "node node_id") && t.is(i+3, "from") // those are never NULL
+		if !isSubquery || selectsHosts || t[i].partner <= i {
+			continue
+		}
+
+		start, end := t[i].start, t[t[i].partner].end
+		b.WriteString(sql[copied:start])
+		b.WriteString(`(WITH "not in"(v) AS ` + sql[start:end] + ` SELECT v FROM "not in" WHERE v IS NOT NULL)`)
+		copied, i = end, t[i].partner
+	}
+	return b.String() + sql[copied:]
 }

@@ -21,8 +21,10 @@ type mistake struct {
 	blinding bool
 }
 
-// maxMistakes limits the warnings about one query.
-const maxMistakes = 10
+const (
+	maxMistakes = 10  // warnings about one query
+	maxChecked  = 500 // values of one query; SQLite cannot interrupt these checks
+)
 
 // findMistakes checks the conditions of the query. The authorizer must be off.
 func (q *queryRun) findMistakes() ([]mistake, error) {
@@ -32,10 +34,15 @@ func (q *queryRun) findMistakes() ([]mistake, error) {
 	canMatch := map[string]bool{}
 	var subjects []string // of the mistakes in unmatched
 	var unmatched []mistake
+	checked := 0
 
 	for _, c := range q.conditions {
 		subject := c.key() + " " + c.label
 		for _, v := range c.values {
+			if checked++; checked > maxChecked {
+				canMatch[subject] = true
+				break
+			}
 			why, err := q.whyNoMatch(c, v)
 			if err != nil {
 				return nil, err

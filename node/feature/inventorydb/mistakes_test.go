@@ -99,6 +99,7 @@ func TestRulesThatCannotMatch(t *testing.T) {
 		"mount WHERE path = '/dev/shm'":                                          "only persistent",
 		"file WHERE mode > 644":                                                  "four digits",
 		"user WHERE password = ''":                                               "use IS NULL",
+		"user WHERE name NOT IN (SELECT Owner FROM file)":                        "add IS NOT NULL",
 		"user WHERE shell = NULL":                                                "use IS NULL",
 		"application WHERE name LIKE 'openssh*'":                                 "not a wildcard",
 		"application WHERE name = 'openssh%'":                                    "no wildcards",
@@ -184,6 +185,8 @@ func TestSoundRules(t *testing.T) {
 		"SELECT node FROM node WHERE labels->>'role' = 'db' OR labels->>'quarantine' = 'yes' OR lower(labels->>'role') = 'web'",
 		"SELECT node FROM node WHERE CAST(labels->>'tier' AS INTEGER) > 1 OR labels->>'role' LIKE 'WEB'",
 		"SELECT node FROM instance WHERE PlatformName = 'Ubuntu' OR PlatformVersion < '11'",
+		"SELECT node FROM user u WHERE name NOT IN (SELECT Path FROM file WHERE node_id = u.node_id)",
+		"SELECT node FROM user WHERE (node, name) NOT IN (SELECT node, Path FROM file)",
 		"SELECT node FROM file WHERE path = '/etc/shadow' AND mode != '0640'",
 	} {
 		verdicts, warnings := h.judge(t, f, rule)

@@ -190,7 +190,11 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		return nil, err
 	}
 	if q.ListNodes {
-		mistakes = append(mistakes, a.hiddenRows(len(result.Rows))...)
+		exclusions, err := a.nullExclusions(len(result.Rows))
+		if err != nil {
+			return nil, err
+		}
+		mistakes = slices.Concat(mistakes, exclusions, a.hiddenRows(len(result.Rows)))
 	}
 	reportMistakes(result, mistakes)
 	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
