@@ -67,6 +67,7 @@ func TestKnownKeysAreThoseOfEvents(t *testing.T) {
 		}
 		var decoded map[string]any
 		testcheck.NoError(t, json.Unmarshal([]byte(jsonText(e.Event)), &decoded))
+		checkTypes(t, decoded)
 		envelope, details = slices.AppendSeq(envelope, maps.Keys(decoded)), slices.AppendSeq(details, maps.Keys(e.Detail))
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[fleet.AuditRecord]()) {
@@ -79,5 +80,27 @@ func TestKnownKeysAreThoseOfEvents(t *testing.T) {
 		if got := slices.Compact(c[0]); !slices.Equal(got, c[1]) {
 			t.Errorf("events have the keys\n%s\nbut node/spec/notification lists\n%s", got, c[1])
 		}
+	}
+}
+
+// checkTypes compares a decoded value, and all below it, with the types that notes about patterns assume.
+func checkTypes(t *testing.T, value any, path ...string) {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			checkTypes(t, element, path...)
+		}
+		return
+	case map[string]any:
+		for key, field := range value {
+			checkTypes(t, field, append(slices.Clone(path), key)...)
+		}
+	}
+
+	if len(path) == 0 {
+		return
+	}
+	if got, want := notification.TypeOf(value), notification.FieldType(path...); want != "" && got != want {
+		t.Errorf("%s has the type %q, but node/spec/notification lists %q", strings.Join(path, "."), got, want)
 	}
 }

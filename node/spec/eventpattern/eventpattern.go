@@ -33,8 +33,8 @@ type Pattern struct {
 // leaf holds the alternatives for one field.
 type leaf struct {
 	tests  []test
-	texts  []string // the alternatives that are plain strings
-	absent bool     // one alternative is {"exists": false}
+	values []any // the alternatives without an operator
+	absent bool  // one alternative is {"exists": false}
 }
 
 // Parse compiles a pattern. An error names the field that causes it.
@@ -149,15 +149,25 @@ func (p *Pattern) Fields(path ...string) (fields []string) {
 	return slices.Compact(fields)
 }
 
-// Texts returns the strings that the pattern lists for the field at a path, without operators, sorted.
-func (p *Pattern) Texts(key string, rest ...string) (texts []string) {
+// Values returns what the pattern lists for the field at a path, without operators.
+func (p *Pattern) Values(key string, rest ...string) (values []any) {
 	if l := p.leaves[key]; l != nil && len(rest) == 0 {
-		texts = slices.Clone(l.texts)
+		values = slices.Clone(l.values)
 	} else if inner := p.objects[key]; inner != nil && len(rest) > 0 {
-		texts = inner.Texts(rest[0], rest[1:]...)
+		values = inner.Values(rest[0], rest[1:]...)
 	}
 	for _, alternative := range slices.Concat(p.choices...) {
-		texts = append(texts, alternative.Texts(key, rest...)...)
+		values = append(values, alternative.Values(key, rest...)...)
+	}
+	return values
+}
+
+// Texts returns the strings among Values, sorted.
+func (p *Pattern) Texts(key string, rest ...string) (texts []string) {
+	for _, value := range p.Values(key, rest...) {
+		if text, ok := value.(string); ok {
+			texts = append(texts, text)
+		}
 	}
 	slices.Sort(texts)
 	return slices.Compact(texts)

@@ -36,9 +36,7 @@ func parseLeaf(place string, alternatives []any) (*leaf, error) {
 		switch {
 		case isScalar(alternative):
 			l.tests = append(l.tests, equals(alternative))
-			if text, ok := alternative.(string); ok {
-				l.texts = append(l.texts, text)
-			}
+			l.values = append(l.values, alternative)
 		case !isOperator:
 			return nil, errorAt(here, "expected a value, or an object with exactly one operator")
 		case name == "exists" && argument == false:

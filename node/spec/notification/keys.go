@@ -52,7 +52,7 @@ func Mistakes(p *eventpattern.Pattern) (notes []string) {
 			}
 		}
 	}
-	return append(notes, valueNotes(p)...)
+	return slices.Concat(notes, typeNotes(p), valueNotes(p))
 }
 
 // PathMistake returns a warning about the first key in path that is not a known event field, or "".
@@ -67,15 +67,7 @@ func PathMistake(path []string) (note string) {
 // better maps a "did you mean" suggestion to one that should be shown instead.
 func fieldNote(path []string, field string, better map[string]string) string {
 	object := strings.Join(path, ".")
-	var known []string
-	switch object {
-	case "":
-		known = EnvelopeKeys
-	case "detail":
-		known = DetailKeys
-	case "detail.record":
-		known = RecordKeys
-	}
+	known := keysOf(object)
 	if known == nil || slices.Contains(known, field) {
 		return ""
 	}
@@ -88,4 +80,17 @@ func fieldNote(path []string, field string, better map[string]string) string {
 		hint = fmt.Sprintf("did you mean %q?", cmp.Or(better[near], near))
 	}
 	return fmt.Sprintf("no event has the field %.40q in %q; %s", field, object, hint)
+}
+
+// keysOf returns the keys of an object of events, such as "detail.record", or nil if they are unknown.
+func keysOf(object string) []string {
+	switch object {
+	case "":
+		return EnvelopeKeys
+	case "detail":
+		return DetailKeys
+	case "detail.record":
+		return RecordKeys
+	}
+	return nil
 }

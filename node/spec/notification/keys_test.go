@@ -26,3 +26,20 @@ func TestNotesOnPatternKeys(t *testing.T) {
 		}
 	}
 }
+
+// A condition whose type differs from that of its field never matches, and gets a note.
+func TestNotesOnPatternTypes(t *testing.T) {
+	for pattern, want := range map[string]string{
+		`{"detail": {"failure": ["true"]}}`:                     `"detail.failure" never matches the string "true"; write true or false, without quotes`,
+		`{"$or": [{"id": ["1"]}, {"detail.exit-code": ["1"]}]}`: `"detail.exit-code" never matches the string "1"; write a number, without quotes`,
+		`{"detail": {"host-labels": {"port": [8080]}}}`:         `"detail.host-labels.port" never matches the number 8080; put the value in quotes`,
+		`{"detail": {"host-labels": ["env=prod"]}}`:             `"detail.host-labels" never matches the string "env=prod"; name one of its fields, as in {"KEY": ["VALUE"]}`,
+		`{"detail": {"host-names": {"prefix": ["db"]}}}`:        `"detail.host-names" is a string, so it has no field "prefix"; put values and operators in brackets`,
+
+		`{"detail": {"failure": [true], "exit-code": [1, {"numeric": [">", 2]}], "host-labels": {"port": ["8080"]}}}`: "",
+	} {
+		if got := strings.Join(Notes(&fleet.Notification{Pattern: pattern}), "\n"); got != want {
+			t.Errorf("%s: got %q, want %q", pattern, got, want)
+		}
+	}
+}

@@ -74,7 +74,16 @@ func looksLikeTeams(n *fleet.Notification) bool {
 
 // TestNotes returns what the user must still check after a test event was sent successfully. The
 // references to secrets in n must have been replaced with their values.
-func TestNotes(n *fleet.Notification) []string {
+func TestNotes(n *fleet.Notification) (notes []string) {
+	// A test event is sent whatever the pattern selects.
+	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
+		notes = Mistakes(p)
+	}
+	return append(notes, unconfirmedNotes(n)...)
+}
+
+// unconfirmedNotes returns the ways in which a sink can accept an event and still lose it.
+func unconfirmedNotes(n *fleet.Notification) []string {
 	const unacknowledged = "syslog has no acknowledgements: check that the server logged the event"
 	switch {
 	case looksLikeTeams(n):
