@@ -164,6 +164,9 @@ func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
 	if err != nil {
 		return err
 	}
+	if done.Unchanged && opt.Refresh.Get(c) {
+		warnings = append(warnings, pinner.ExplainRefresh(name, role)...)
+	}
 	if role.MaxDuration != "" {
 		const anyOperator = ""
 		warnings = append(warnings, access.Uncapped(c.Context, api, name, anyOperator)...)

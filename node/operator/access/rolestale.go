@@ -6,6 +6,7 @@ package access
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/definition"
 )
 
 func refreshAdvice(role string) string {
@@ -95,4 +97,58 @@ func (p *Pinner) markCurrent(d *fleet.DocumentRule, names []string, current map[
 			current[key] = current[key] || fleet.Sum(content).String() == digest
 		}
 	}
+}
+
+// ExplainRefresh names the versions of documents that a refreshed role still denies. The denial of
+// such a version advises a refresh, so a refresh that changes nothing must say what else is needed.
+func (p *Pinner) ExplainRefresh(name string, role *fleet.AccessRole) (warnings []fleet.Warning) {
+	for _, r := range role.Rules {
+		for _, d := range r.Documents {
+			if definition.BuiltIn(d.Name) {
+				warnings = append(warnings, explainBuiltIn(name, &d)...)
+			} else {
+				warnings = append(warnings, p.explainStored(name, &d)...)
+			}
+		}
+	}
+	return withoutRepeats(warnings)
+}
+
+// explainBuiltIn warns if a rule lacks later versions of a built-in document. A refresh pins those
+// only together with their parameters.
+func explainBuiltIn(role string, d *fleet.DocumentRule) []fleet.Warning {
+	versions := document.BuiltinVersions(d.Name)
+	if len(d.SHA256) >= len(versions) {
+		return nil
+	}
+	newestPinned, pinnedErr := document.Parse(versions[len(d.SHA256)-1])
+	newest, newestErr := document.Parse(versions[len(versions)-1])
+	if pinnedErr != nil || newestErr != nil {
+		return nil
+	}
+
+	added := slices.DeleteFunc(slices.Sorted(maps.Keys(newest.Parameters)), func(name string) bool {
+		_, old := newestPinned.Parameters[name]
+		return old
+	})
+	if len(added) == 0 {
+		return nil
+	}
+	return []fleet.Warning{{
+		Message: fmt.Sprintf("role %s still denies the versions of %s that add %s", role, d.Name, strings.Join(added, ", ")),
+		Remedy:  "name those that it needs: fleet role put " + role + " --refresh --parameter " + strings.Join(added, " --parameter "),
+	}}
+}
+
+// explainStored warns if a stored document has other versions than its default, which a refresh pins.
+func (p *Pinner) explainStored(role string, d *fleet.DocumentRule) []fleet.Warning {
+	pinned, pinnedErr := p.find(d.Name)
+	latest, latestErr := p.find(d.Name + ":$LATEST")
+	if pinnedErr != nil || latestErr != nil || latest.Version == 1 {
+		return nil
+	}
+	return []fleet.Warning{{
+		Message: fmt.Sprintf("role %s allows only version %d of %s, which is the default", role, pinned.Version, d.Name),
+		Remedy:  fmt.Sprintf("to allow another instead: fleet document label %s:VERSION default && fleet role put %s --refresh", d.Name, role),
+	}}
 }
