@@ -40,7 +40,7 @@ func TestFourteenMonthsAlone(t *testing.T) {
 		f.Call("CreateActivation", map[string]any{"PublicKey": public, "ExpirationDate": in(29).Unix()}, nil)
 		f.keepWindow(in(120).Format(time.DateOnly))
 		f.keep(fleet.FreezeType, "holidays", fleet.Freeze{Periods: []fleet.FreezePeriod{{From: in(140), Until: in(141)}, {From: in(149), Until: in(150)}}})
-		f.keep(fleet.NotificationType, "private", fleet.Notification{CA: caUntil(t, in(200)), Webhook: &fleet.WebhookSink{URL: "https://127.0.0.1:1/unused"}})
+		f.keep(fleet.NotificationType, "private", fleet.Notification{CA: caUntil(t, in(200)), Webhook: &unusedWebhook, Proxy: unusedProxy})
 		f.account("archiver", "archive", 250*sim.Day)
 		f.account("svc", "team", 300*sim.Day)
 		ends := map[string]int{ // days, by the start of the message

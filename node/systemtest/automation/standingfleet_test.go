@@ -79,8 +79,15 @@ func (f *standingFleet) keepOwned() {
 	f.keep(fleet.AssociationType, "association", fleet.Association{Document: "job", Pinned: pins, Targets: production, Schedule: "rate(300 days)"})
 	f.keep(fleet.RunbookType, "runbook", jobRunbook)
 	f.keep(fleet.GrantType, "/app", fleet.ReadGrant{Readers: []fleet.Reader{{Labels: map[string]string{"env": "prod"}}}})
-	f.keep(fleet.NotificationType, "notification", fleet.Notification{On: []string{"session"}, Webhook: &fleet.WebhookSink{URL: "http://127.0.0.1:1/unused"}})
+	f.keep(fleet.NotificationType, "notification", fleet.Notification{On: []string{"session"}, Webhook: &unusedWebhook, Proxy: unusedProxy})
 }
+
+// svc may not name a sink on loopback. This pair can be stored, but nothing is dialed or resolved for
+// it, because such a numeric host is rejected before the proxy is asked.
+var (
+	unusedWebhook = fleet.WebhookSink{URL: "https://127.1/unused"}
+	unusedProxy   = "http://proxy.invalid"
+)
 
 func (f *standingFleet) keepWindow(end string) map[string]fleet.DocumentPin {
 	f.T.Helper()
