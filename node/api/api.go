@@ -39,6 +39,7 @@ import (
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/inventorydb"
+	"fleet/node/feature/notifier"
 	"fleet/node/fleet"
 	"fleet/node/lib/listeners"
 	"fleet/node/lib/quota"
@@ -173,8 +174,8 @@ type Config struct {
 	// CheckAudit has one voter check its trail.
 	CheckAudit func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
 
-	// TestSink has the leader send a test event, and returns the leader and notes on the result.
-	TestSink func(ctx context.Context, name, eventID string) (fleet.NodeID, []string, error)
+	// TestSink has every voter send a test event, and returns their results and notes on them.
+	TestSink func(ctx context.Context, name string) ([]notifier.VoterTest, []string, error)
 
 	SignOn SignOn // serves guests; nil rejects them
 

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/client"
+	"fleet/node/feature/notifier"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -106,8 +107,8 @@ func TestEveryDenialIsNoted(t *testing.T) {
 // A new route fails this test until its success is in the trail.
 func TestEverySuccessIsNoted(t *testing.T) {
 	w, notes := notedTeams(t, func(cfg *Config) {
-		cfg.TestSink = func(context.Context, string, string) (fleet.NodeID, []string, error) {
-			return nodeID(hushVoter), nil, nil
+		cfg.TestSink = func(context.Context, string) ([]notifier.VoterTest, []string, error) {
+			return []notifier.VoterTest{{Voter: nodeID(hushVoter)}}, nil, nil
 		}
 		cfg.Reach = func(context.Context, fleet.NodeID, string) (net.Conn, error) {
 			near, far := net.Pipe()

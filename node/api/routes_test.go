@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/audit"
+	"fleet/node/feature/notifier"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -151,8 +152,8 @@ func newAuditedTeams(t *testing.T) *teams {
 	trail := audit.Open(t.TempDir())
 	w := &eventTeams{trail: trail, teams: newTeams(t, func(cfg *Config) {
 		cfg.Trail = trail
-		cfg.TestSink = func(context.Context, string, string) (fleet.NodeID, []string, error) {
-			return nodeID(hushVoter), nil, nil
+		cfg.TestSink = func(context.Context, string) ([]notifier.VoterTest, []string, error) {
+			return []notifier.VoterTest{{Voter: nodeID(hushVoter)}}, nil, nil
 		}
 		cfg.CheckAudit = func(context.Context, fleet.NodeID, *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
 			return nil, fleet.Errorf(fleet.Unavailable, "no route to hush-voter")

@@ -33,6 +33,8 @@ type correction struct {
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
 var corrections = []correction{
+	{script: "notify-put", line: 108, text: `exec fleet notify put np --owner np-robot`, exits: 4, reason: neverSends},
+	{script: "notify-put", line: 110, text: `stdout '^owner +np-robot$'`, reason: neverSends},
 	{script: "patch-report", line: 16, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
 	{script: "patch-report", line: 18, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
 	{script: "snapshot-incomplete", line: 17, text: `stdout 'the available fixes are installed; .* --canary 0 --max-errors 100%$'`, reason: gapIsNoError},
@@ -40,6 +42,7 @@ var corrections = []correction{
 }
 
 const (
+	neverSends        = "a notification was accepted although its owner may not connect to its sink"
 	newServicesColumn = "the CSV did not mention a service that is down; it has a trailing column for that"
 	gapIsNoError      = "a gap in a snapshot stopped the rollout, and the advice was to turn off its safeguards"
 )

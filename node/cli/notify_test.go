@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -103,6 +104,44 @@ func TestNotify(t *testing.T) {
 	w.check(t, 0, ``, `notification hook was deleted`, "command", "rerun", strings.TrimSpace(id))
 }
 
+// A narrow owner may not name a sink on loopback. This pair can be stored, but nothing is dialed or
+// resolved for it, because such a numeric host is rejected before the proxy is asked.
+const (
+	unreachableURL = "http://127.1/unused"
+	unusedProxy    = "http://proxy.invalid"
+)
+
+// TestNotifyTestsEveryVoter has a sink that accepts only some of three voters' test events, then all.
+// Finally, a voter is offline, so its result is unknown.
+func TestNotifyTestsEveryVoter(t *testing.T) {
+	testcheck.Long(t)
+	w, f := startFleet(t, 3, 3)
+	var accept atomic.Int32 // the number of requests that will still succeed
+	var ids sync.Map
+	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		if _, repeated := ids.LoadOrStore(r.Header.Get("Webhook-Id"), true); repeated || accept.Add(-1) < 0 {
+			rw.WriteHeader(http.StatusForbidden)
+		}
+	}))
+	defer server.Close()
+	w.succeeds(t, "notify", "put", "hook", "--pattern", `{"detail": {"failure": ["true"]}}`, "--webhook", server.URL)
+
+	accept.Store(1)
+	w.check(t, 1, `^$`, `(?s)node0\d, node0\d: could not send to hook: .*403.*only node0\d sent the event`, "notify", "test", "hook")
+
+	accept.Store(3)
+	w.check(t, 0, `^node0\d sent test event \S+ to hook\n$`, `(?s)also accepted a test event from node0\d, node0\d\n.*never matches the string "true"`,
+		"notify", "test", "hook")
+
+	follower := f.Nodes()[2]
+	if follower == f.Leader() {
+		follower = f.Nodes()[1]
+	}
+	testcheck.NoError(t, follower.Stop(t.Context()))
+	accept.Store(3)
+	w.check(t, 1, `^$`, `error: node0\d: offline or not ready, so it is unknown whether it can send to hook`, "notify", "test", "hook")
+}
+
 // TestNotificationsInFolders needs a fleet of its own, because it prunes.
 func TestNotificationsInFolders(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
@@ -117,7 +156,7 @@ func TestNotificationsInFolders(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.succeeds(t, "operator", "add", "robot", "--service", "--may", "Read")
+	w.succeeds(t, "operator", "add", "robot", "--service", "--may", "Read", "--may", "DefineNotification") // for a sink on the voter
 	write("oncall.yaml", "# a comment\non: failure, host\nwebhook: SERVER\n")
 	write("owned.yaml", "Owner: robot\nPattern:\n  source: [none]\nTeams: SERVER\n")
 	w.check(t, 0, `(?s)\+ notification +oncall  version 1.*\+ notification +owned`, `oncall: requests are not signed`, "apply", infra)
@@ -145,7 +184,7 @@ func TestNotificationsInFolders(t *testing.T) {
 	w.succeeds(t, "role", "put", "hosts", "--may", "SendCommand", "--label", "role=web")
 	w.succeeds(t, "operator", "add", "team", "--service", "--role", "hosts")
 	w.check(t, 0, ``, `\nnote: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
-		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", server.URL, "--owner", "team")
+		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", unreachableURL, "--proxy", unusedProxy, "--owner", "team")
 	w.check(t, 0, `version`, `^WARNING  this change removes or replaces .*: the preset host.*\nnote: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
 
 	backup := filepath.Join(root, "backup")

@@ -147,14 +147,15 @@ type DeliveryFailureView struct {
 	LastSeq  uint64  `json:"LastSeq"`
 }
 
-// TestNotificationRequest sends a test event to a notification's sink, from the leader.
+// TestNotificationRequest sends a test event to a notification's sink, from every voter.
 type TestNotificationRequest struct {
 	Name string `json:"Name"`
 }
 
-// TestNotificationResult confirms that the sink accepted the test event.
+// TestNotificationResult confirms that the sink accepted a test event from every voter.
 type TestNotificationResult struct {
-	EventId string   `json:"EventId"`
-	Voter   string   `json:"Voter"`           // the voter that sent the event
-	Notes   []string `json:"Notes,omitempty"` // why the event may not have arrived, although it was accepted
+	EventId     string   `json:"EventId"`
+	Voter       string   `json:"Voter"`                 // the leader, which sent that event
+	OtherVoters []string `json:"OtherVoters,omitempty"` // each sent an event with another ID
+	Notes       []string `json:"Notes,omitempty"`       // why events may not arrive, although these were accepted
 }

@@ -14,7 +14,7 @@ options = json.loads(sys.stdin.readline())
 
 class Handler:
     async def handle_RCPT(self, server, session, envelope, address, rcpt_options):
-        reply = (options["Replies"] or {}).get(address)
+        reply = (options["Replies"] or {}).get(address) or (options["Once"] or {}).pop(address, None)
         if not reply:
             envelope.rcpt_tos.append(address)
         return reply or "250 OK"

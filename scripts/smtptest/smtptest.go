@@ -32,6 +32,7 @@ type Options struct {
 	User, Password string
 	Without        []string          // authentication mechanisms that it does not offer
 	Replies        map[string]string // refusals, by recipient, "DATA" or "AUTH"
+	Once           map[string]string // refusals of only the first attempt, by recipient
 }
 
 // Server listens on loopback until the test ends.

@@ -19,7 +19,7 @@ func (c *Client) Notifications(ctx context.Context, name string) ([]fleet.Notifi
 	return result.Notifications, err
 }
 
-// TestNotification has the leader send a test event to a notification's sink.
+// TestNotification has every voter send a test event to a notification's sink.
 func (c *Client) TestNotification(ctx context.Context, name string) (result fleet.TestNotificationResult, _ error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, sinkTestTime, fleet.Errorf(fleet.Unknown, "timed out after %s", sinkTestTime))
 	defer cancel()

@@ -137,7 +137,7 @@ func (s *stoppedList) addNotifications() {
 		}
 
 		owner := state.OwnerName(v)
-		reason := "its owner " + string(owner) + " may not read the data that the notification requires"
+		reason := "its owner " + string(owner) + " lacks a permission that the notification requires"
 		visible := s.scope.SeesNotification(d)
 		s.add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: reason}, visible, owner)
 	}

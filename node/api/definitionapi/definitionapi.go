@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"fleet/node/feature/filestore"
-	"fleet/node/fleet"
+	"fleet/node/feature/notifier"
 )
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
 	Files     *filestore.Store
 	Stores    *filestore.Registry
-	TestSink  func(ctx context.Context, name, eventID string) (fleet.NodeID, []string, error)
+	TestSink  func(ctx context.Context, name string) ([]notifier.VoterTest, []string, error)
 	FleetTime func() time.Time
 }

@@ -3,11 +3,13 @@ package definitionapi
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
 	"fleet/node/cluster/statewriter"
+	"fleet/node/feature/notifier"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
@@ -75,7 +77,7 @@ func (h *Handlers) notificationView(store *state.Store, d *fleet.Definition) fle
 	return view
 }
 
-// TestNotification has the leader send a test event. The caller must be allowed to define the notification.
+// TestNotification has every voter send a test event. The caller must be allowed to define the notification.
 func (h *Handlers) TestNotification(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.TestNotificationRequest) (*fleet.TestNotificationResult, error) {
 	if err := c.Scope.May.Check(policy.Request{Operation: policy.DefineNotification, Name: req.Name}); err != nil {
@@ -85,10 +87,50 @@ func (h *Handlers) TestNotification(ctx context.Context, c *apicall.Call, store 
 		return nil, fleet.Errorf(fleet.NotFound, "notification %.140q not found", req.Name).WithHint("list them with: fleet notify ls")
 	}
 
-	id := fleet.RandomID()
-	leader, notes, err := h.TestSink(ctx, req.Name, id)
+	tests, notes, err := h.TestSink(ctx, req.Name)
 	if err != nil {
 		return nil, err
 	}
-	return &fleet.TestNotificationResult{EventId: id, Voter: c.Scope.VoterName(c.Scope.Row(leader)), Notes: notes}, nil
+	senders, err := testSenders(c.Scope, tests)
+	if err != nil {
+		return nil, err
+	}
+
+	// A test event is sent even if the owner may read none of the selected events.
+	notes = append(notes, h.notificationView(store, store.Definition(fleet.NotificationType, req.Name)).Notes...)
+	return &fleet.TestNotificationResult{EventId: tests[0].EventID, Voter: senders[0], OtherVoters: senders[1:], Notes: notes}, nil
+}
+
+// testSenders returns the names of the voters if all their tests succeeded. Otherwise, the error has
+// each cause once, with the voters that it applies to.
+func testSenders(s *scope.Scope, tests []notifier.VoterTest) (senders []string, _ error) {
+	var causes []string
+	failed := map[string][]string{} // voters, by cause
+	for _, test := range tests {
+		voter := s.VoterName(s.Row(test.Voter))
+		if test.Err == nil {
+			senders = append(senders, voter)
+			continue
+		}
+
+		cause := test.Err.Error()
+		if failed[cause] == nil {
+			causes = append(causes, cause)
+		}
+		failed[cause] = append(failed[cause], voter)
+	}
+	if len(causes) == 0 {
+		return senders, nil
+	}
+
+	var parts []string
+	for _, cause := range causes {
+		parts = append(parts, strings.Join(failed[cause], ", ")+": "+cause)
+	}
+	err := fleet.Errorf(fleet.Conflict, "%s", strings.Join(parts, "; "))
+	if len(senders) > 0 {
+		return nil, err.WithHint("only %s sent the event; every voter must reach the sink, because any of them can become the leader",
+			strings.Join(senders, ", "))
+	}
+	return nil, err
 }

@@ -47,7 +47,7 @@ func NotifyCommand(env *cmdenv.Env) *cli.Command {
 				Description: `  ok        the last delivery succeeded
   idle      no event has been sent yet; check the sink with "fleet notify test"
   failing   a message is being retried, and later ones wait
-  dropping  the last message was dropped
+  dropping  the last message was dropped, at least for one recipient
   blocked   nothing is sent, for example because a secret or the owner was removed
 
 Example:
@@ -65,15 +65,15 @@ Examples:
 			}, cmdenv.OneArg, defverbs.ForNames(notifyShow)),
 			env.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
-				Description: `The leader sends one test event, whatever the notification selects, and does not retry.
-If the sink accepts it, waiting messages are retried at once. Teams and syslog do not
+				Description: `Every voter sends one test event, whatever the notification selects, and does not retry.
+If the sink accepts them, waiting messages are retried at once. Teams and syslog do not
 confirm delivery, so check that the event arrived.
 
 Example:
   fleet notify test oncall
 
-Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
-4 permission denied, 64 usage error`,
+Exit codes: 0 the sink accepted every event, 1 the sink, a voter or the request failed,
+3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, defverbs.ForNames(notifyTest)),
 			env.Leaf(&cli.Command{
@@ -300,6 +300,9 @@ func notifyTest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	printErr := env.Print(c, cmdenv.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
 	}})
+	if len(sent.OtherVoters) > 0 {
+		env.Notes([]string{"the sink also accepted a test event from " + strings.Join(sent.OtherVoters, ", ")})
+	}
 	env.Notes(sent.Notes)
 	return printErr
 }

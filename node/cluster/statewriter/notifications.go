@@ -11,6 +11,7 @@ import (
 	"fleet/node/spec/notification"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
+	"fleet/node/system/outbound"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -69,6 +70,10 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)
 	}
 
+	if err := CheckReach(n, owner); err != nil {
+		return nil, err
+	}
+
 	p := &PermittedNotification{Notification: n, Owner: owner, Secrets: map[string]Secret{}}
 	for _, field := range notification.SecretFields(n) {
 		// For "{{ssm-secure:token:3}}", the name is "token", and the selector chooses version 3.
@@ -86,6 +91,57 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 			return nil, err
 		}
 		p.Secrets[*field] = *secret
+	}
+	return p, nil
+}
+
+// IsConfined reports whether an owner's notifications are barred from a voter's own and link-local
+// addresses, where services may trust any local client. The owner is nil if they were removed.
+func IsConfined(owner *fleet.Operator) bool {
+	if owner == nil {
+		return true
+	}
+	may := policy.Of(owner)
+	return !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
+}
+
+// CheckReach rejects a server or proxy that no voter would connect to for an owner, who can be nil.
+// Other addresses are checked when they are dialed.
+func CheckReach(n *fleet.Notification, owner *fleet.Operator) error {
+	if !IsConfined(owner) {
+		return nil
+	}
+
+	for field, host := range notification.Hosts(n) {
+		if outbound.AlwaysLocal(host) {
+			denial := fleet.Errorf(fleet.Denied, "its owner may not send to a voter's own or link-local address: that requires %s without limits",
+				policy.DefineNotification)
+			return window.InField(field, denial.WithHint("use a server on another host, or give the owner that permission"))
+		}
+	}
+	return nil
+}
+
+// StoppedNotification returns a stored notification without checking its owner, for a last message.
+// permitted is a time at which the owner could read its secrets. A secret with a newer value is an
+// error, because the owner chose the server that would receive it.
+func StoppedNotification(v state.View, version *fleet.DefinitionVersion, permitted int64) (*PermittedNotification, error) {
+	n, err := notification.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return nil, err
+	}
+
+	p := &PermittedNotification{Notification: n, Secrets: map[string]Secret{}}
+	for _, reference := range notification.Secrets(n) {
+		name, selector := fleet.CutSelector(reference)
+		secret, err := secretVersion(v, storedSpelling(v, name), selector)
+		if err != nil {
+			return nil, err
+		}
+		if secret.Version.Stamp > permitted {
+			return nil, policy.Denied("the secret %s has changed since the owner was last known to be able to read it", name)
+		}
+		p.Secrets[notification.Reference(reference)] = *secret
 	}
 	return p, nil
 }

@@ -39,3 +39,21 @@ func Outage(voter string, w fleet.Warning, since, now time.Time, over bool) flee
 		fleet.EventFailure: !over,
 	})
 }
+
+// Stopped returns the last message of a notification. It gives no reason, because the former owner
+// may be the recipient.
+func Stopped(id fleet.ID, notification string, since time.Time) fleet.Event {
+	w := warning.NotificationDenied.With(notification, "its owner or one of its secrets was removed, has expired or has changed")
+	summary := fmt.Sprintf("Notification %s has stopped, and reports nothing until it is repaired. See: %s", notification, w.Remedy)
+
+	return envelope(fleet.DerivedID(string(id), notification, since.UTC().String()), SourceFleet, TypeWarning, since, nil, detail{
+		"code":             w.Code,
+		"severity":         string(warning.Problem),
+		"status":           "Raised",
+		"message":          w.Message,
+		"remedy":           w.Remedy,
+		"notification":     notification,
+		fleet.EventSummary: summary,
+		fleet.EventFailure: true,
+	})
+}

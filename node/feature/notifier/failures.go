@@ -44,8 +44,10 @@ func (w *worker) handleFailure(err error) time.Duration {
 	if alreadyFailing || time.Since(w.since)+pause >= failingAfter {
 		if !alreadyFailing {
 			w.log.Warn("a notification is failing", "name", w.progress.Name, "err", errorText(err))
+
+			// Even if the clock was set back, because a later LastSent marks a last message.
+			w.progress.FailingSince = max(w.failingSince(), w.progress.LastSent+1)
 		}
-		w.progress.FailingSince = w.failingSince()
 		w.progress.Error = errorText(err)
 	}
 	return pause

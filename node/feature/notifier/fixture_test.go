@@ -124,7 +124,7 @@ func (w *world) define(typ, name string, content []byte, attributes map[string]s
 		txn.PutDefinedContent(content)
 		txn.PutDefineRequest(&state.DefineRequest{Index: w.index})
 		txn.PutDefinition(&fleet.Definition{Type: typ, Name: name, Versions: []fleet.DefinitionVersion{
-			{N: 1, Content: fleet.Sum(content), Attributes: attributes, Operator: "admin", Index: w.index},
+			{N: 1, Content: fleet.Sum(content), Attributes: attributes, Operator: "admin", Index: w.index, Stamp: time.Now().UnixNano()},
 		}})
 		if typ == fleet.NotificationType && txn.Delivery(name) == nil {
 			txn.PutDelivery(&fleet.Delivery{Name: name, Created: w.index, Seq: txn.Audit().Seq})
@@ -214,6 +214,9 @@ func (w *world) wantDelivered(name string, want []string) {
 	}
 }
 
+// test sends a test event from this voter alone.
+func (w *world) test(name string) error { return w.part.test(w.t.Context(), name, fleet.RandomID()) }
+
 func (w *world) warnings() (codes []string) {
 	for _, warning := range w.part.FleetWarnings() {
 		codes = append(codes, warning.Code)
@@ -245,7 +248,7 @@ func (s sink) call(ctx context.Context, a attempt) error {
 
 func (s sink) Send(ctx context.Context, m *sinks.Message) error {
 	if s.cfg.Mail != nil && len(s.cfg.Mail.To) > 1 {
-		m.Refused = "recipient " + s.cfg.Mail.To[1] + ": 550 unknown user"
+		m.Refused = sinks.Refusals{{Recipient: s.cfg.Mail.To[1], Reason: "recipient " + s.cfg.Mail.To[1] + ": 550 unknown user"}}
 	}
 	return s.call(ctx, attempt{Message: *m})
 }

@@ -5,12 +5,12 @@
 // is committed after a sink has accepted what lies before it. A new leader continues there,
 // and may repeat the last second of messages.
 //
-// Without a quorum, the trail does not grow. Each voter then reports the outage itself.
+// Without a quorum, the trail does not grow. Each voter then reports the outage itself. A
+// notification that may no longer send gets one last message.
 package notifier
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -20,7 +20,6 @@ import (
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/notification"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -73,6 +72,7 @@ type Notifier struct {
 	log  *slog.Logger
 
 	workers sync.Map // *worker by name, while this host leads
+	tested  sync.Map // by name, the route.since of the last test that this host sent
 }
 
 // New returns a notifier.
@@ -123,80 +123,4 @@ func (n *Notifier) Lead(ctx context.Context) {
 		case <-store.Abandoned():
 		}
 	}
-}
-
-// Answer registers the RPC by which other voters ask the leader to send a test event.
-func (n *Notifier) Answer(s *rpc.Server) {
-	rpc.MethodTestSink.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.TestSinkRequest) (*rpc.Empty, error) {
-		if _, err := fleet.ParseCommandID(req.ID); err != nil {
-			return nil, err
-		}
-		return &rpc.Empty{}, n.test(ctx, req.Name, req.ID)
-	}))
-}
-
-// Test sends a test event from the leader, whose network decides whether delivery works. The
-// notes describe what its success leaves unknown.
-func (n *Notifier) Test(ctx context.Context, name, id string) (leader fleet.NodeID, notes []string, err error) {
-	leader = n.host.Leader()
-	switch leader {
-	case "":
-		err = fleet.Errorf(fleet.NoQuorum, "there is no leader to send the test event")
-	case n.host.ID():
-		err = n.test(ctx, name, id)
-	default:
-		_, err = rpc.MethodTestSink.Call(ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), &rpc.TestSinkRequest{Name: name, ID: id})
-	}
-	if err != nil {
-		return leader, nil, err
-	}
-
-	// The URL is often a secret, which the client cannot check.
-	if r, err := n.resolve(n.host.Store().Snapshot(), name, nil); err == nil {
-		defer r.close()
-		notes = notification.TestNotes(r.config)
-	}
-	return leader, notes, nil
-}
-
-const testTime = 40 * time.Second
-
-func (n *Notifier) test(ctx context.Context, name, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, testTime)
-	defer cancel()
-	store, err := n.host.Read(ctx)
-	if err != nil {
-		return err
-	}
-
-	// Failures have the kind Conflict, because clients would retry on Unavailable.
-	refused, err := n.sendTest(ctx, store, name, id)
-	if err != nil {
-		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
-	}
-
-	// The sink works, so a worker that is backing off need not wait any longer.
-	if w, ok := n.workers.Load(name); ok {
-		w.(*worker).retryNow()
-	}
-	if refused != "" {
-		return fleet.Errorf(fleet.Conflict, "the test reached only some recipients of %s: %s", name, errorText(errors.New(refused)))
-	}
-	return nil
-}
-
-// sendTest sends a test event over a route of its own. refused is as in sinks.Message.
-func (n *Notifier) sendTest(ctx context.Context, store *state.Store, name, id string) (refused string, _ error) {
-	r, err := n.resolve(store.Snapshot(), name, nil)
-	if err != nil {
-		return "", err
-	}
-	defer r.close()
-
-	event := events.Test(store.Fleet().ID, id, name, n.host.Stamp())
-	m := &sinks.Message{Events: []fleet.Event{event}}
-	if err := r.sink.Send(ctx, m); err != nil {
-		return "", err
-	}
-	return m.Refused, nil
 }

@@ -171,8 +171,7 @@ func TestCorrectionEndsTheBackoff(t *testing.T) {
 		},
 		"test": func(w *world, _ fleet.Notification) {
 			w.answers(nil)
-			_, _, err := w.part.Test(w.t.Context(), "hook", fleet.RandomID())
-			testcheck.NoError(w.t, err)
+			testcheck.NoError(w.t, w.test("hook"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -266,7 +265,7 @@ func TestFailedTestNamesNoHost(t *testing.T) {
 		w.change(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: w.ID(), Name: "hidden1"}) })
 		w.answers(func(attempt) error { return errDown })
 		w.put("hook", webhook())
-		if _, _, err := w.part.Test(w.t.Context(), "hook", fleet.RandomID()); err == nil || strings.Contains(err.Error(), "hidden1") {
+		if err := w.test("hook"); err == nil || strings.Contains(err.Error(), "hidden1") {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -368,7 +367,7 @@ func TestRefusedRecipientIsVisible(t *testing.T) {
 		if f := w.store.Delivery("mail").Failures; len(f) != 1 || !f[0].Dropped || !strings.Contains(f[0].Error, "gone@example.com") {
 			t.Errorf("failures %+v", f)
 		}
-		if _, _, err := w.part.Test(w.t.Context(), "mail", fleet.RandomID()); err == nil || !strings.Contains(err.Error(), "only some recipients of mail: recipient gone@example.com") {
+		if err := w.test("mail"); err == nil || !strings.Contains(err.Error(), "only some recipients of mail: recipient gone@example.com") {
 			t.Errorf("test: %v", err)
 		}
 	})
@@ -397,7 +396,8 @@ func TestNotesOfATestSeeSecretURLs(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.secret("/url", "https://acme.webhook.office.com/hidden1\n")
 		w.put("chat", fleet.Notification{Slack: &fleet.SlackSink{URL: "{{ssm-secure:/url}}"}})
-		_, notes, err := w.part.Test(w.t.Context(), "chat", fleet.RandomID())
+		w.others = nil
+		_, notes, err := w.part.Test(w.t.Context(), "chat")
 		if text := fmt.Sprint(notes); err != nil || !strings.Contains(text, "use --teams") || strings.Contains(text, "hidden1") {
 			w.t.Errorf("got %s, %v", text, err)
 		}
@@ -414,7 +414,7 @@ func TestNewSinkSettingsWaitForTheLevel(t *testing.T) {
 			w.define(fleet.NotificationType, "new", []byte(content), nil)
 			for _, level := range []uint32{entry.SinkLevel - 1, entry.SinkLevel} {
 				w.change(func(txn *state.Txn) { txn.SetFeatures(level, 1) })
-				if _, _, err := w.part.Test(w.t.Context(), "new", fleet.RandomID()); (err == nil) != (level == entry.SinkLevel) {
+				if err := w.test("new"); (err == nil) != (level == entry.SinkLevel) {
 					w.t.Errorf("%s at level %d: %v", content, level, err)
 				}
 			}

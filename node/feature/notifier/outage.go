@@ -99,10 +99,15 @@ type outageSender struct {
 
 // send tries to deliver e until it succeeds, retryTime is used up, or ctx ends.
 func (s *outageSender) send(ctx context.Context, e fleet.Event) {
+	m := &sinks.Message{Events: []fleet.Event{e}}
 	for attempt := 1; s.retryTime > 0; attempt++ {
-		err := s.notifier.sendIfSelected(ctx, s.name, &s.raised, e)
+		err := s.notifier.sendIfSelected(ctx, s.name, &s.raised, m)
 		if err == nil {
-			return
+			deferred, _ := m.Refused.Split()
+			if len(deferred) == 0 {
+				return
+			}
+			m.Only, m.Refused, err = deferred.Recipients(), nil, deferred.Err()
 		}
 		if !sleep.For(ctx, outageRetry) {
 			return
@@ -113,15 +118,19 @@ func (s *outageSender) send(ctx context.Context, e fleet.Event) {
 
 		select {
 		case <-s.over:
+			// Deferred recipients must not keep the others waiting for the end, which mentions the start.
+			if len(m.Only) > 0 && e.ID == s.raised.ID {
+				return
+			}
 			s.retryTime -= outageRetry
 		default:
 		}
 	}
 }
 
-// sendIfSelected sends e if the notification's filter matches raised. A notification that gets the
+// sendIfSelected sends m if the notification's filter matches raised. A notification that gets the
 // start of an outage thus also gets its end.
-func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *fleet.Event, e fleet.Event) error {
+func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *fleet.Event, m *sinks.Message) error {
 	r, err := n.resolve(n.host.Store().Snapshot(), name, nil)
 	if err != nil {
 		return err
@@ -133,5 +142,5 @@ func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *flee
 
 	ctx, cancel := context.WithTimeout(ctx, testTime)
 	defer cancel()
-	return r.sink.Send(ctx, &sinks.Message{Events: []fleet.Event{e}})
+	return r.sink.Send(ctx, m)
 }

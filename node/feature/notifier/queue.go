@@ -158,13 +158,14 @@ func (w *worker) nextUploads() (uploads []item) {
 	return uploads
 }
 
-// send makes one attempt. A mail can succeed although some recipients were refused.
-func (w *worker) send(ctx context.Context, items []item) (refused string, err error) {
+// send makes one attempt, and returns the message, which is empty for uploads. A mail can succeed
+// although some recipients were refused.
+func (w *worker) send(ctx context.Context, items []item) (*sinks.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTime)
 	defer cancel()
 
 	if items[0].upload { // next never mixes uploads and events
-		return "", w.uploadAll(ctx, items)
+		return &sinks.Message{}, w.uploadAll(ctx, items)
 	}
 
 	m := &sinks.Message{Omitted: w.queue.omitted, OmittedFailures: w.queue.omittedFailures}
@@ -172,8 +173,7 @@ func (w *worker) send(ctx context.Context, items []item) (refused string, err er
 		m.Events = append(m.Events, it.Event.Event)
 	}
 	w.addReports(ctx, m.Events)
-	err = w.route.sink.Send(ctx, m) // sets m.Refused
-	return m.Refused, err
+	return m, w.route.sink.Send(ctx, m)
 }
 
 // uploadAll uploads session recordings and command output in parallel, and returns the first error.

@@ -18,7 +18,6 @@ import (
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/spec/notification"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -29,6 +28,9 @@ type route struct {
 	version uint32
 	config  *fleet.Notification // with the values of secrets
 	filter  *notification.Filter
+
+	revealsSecret bool  // see notification.RevealsSecret
+	since         int64 // when the notification or one of its secrets last changed
 
 	sink     sinks.Sink
 	uploader Uploader // nil unless the sink is a bucket
@@ -53,10 +55,7 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		return nil, err
 	}
 
-	// Services on a voter's loopback interface may trust any local client. So unless the owner has
-	// one of these permissions without limits, the sink is confined: it cannot connect to this host.
-	may := policy.Of(p.Owner)
-	confined := !may.Unlimited(policy.SendCommand) && !may.Unlimited(policy.DefineNotification)
+	confined := statewriter.IsConfined(p.Owner)
 
 	// Each new version of the notification or of a secret has a new log index, and so changes the key.
 	key := fmt.Sprint(version.Index, confined)
@@ -69,11 +68,12 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		return old, nil
 	}
 
-	r := &route{key: key, name: name, version: version.N, config: p.Notification, store: store, owner: p.Owner}
-	if r.filter, err = notification.NewFilter(r.config); err != nil {
+	r, err := n.newRoute(store, name, version, p)
+	if err != nil {
 		return nil, err
 	}
-	if err := n.decryptSecrets(store, p); err != nil {
+	r.key = key
+	if err := statewriter.CheckReach(r.config, p.Owner); err != nil { // a secret can hold the URL
 		return nil, err
 	}
 
@@ -91,6 +91,23 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 		}
 	}
 	return r, nil
+}
+
+// newRoute returns a route with the values of its secrets, but without a sink.
+func (n *Notifier) newRoute(store *state.Store, name string, version *fleet.DefinitionVersion,
+	p *statewriter.PermittedNotification) (*route, error) {
+	filter, err := notification.NewFilter(p.Notification)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &route{name: name, version: version.N, config: p.Notification, filter: filter, store: store, owner: p.Owner}
+	r.revealsSecret = notification.RevealsSecret(r.config)
+	r.since = version.Stamp
+	for _, secret := range p.Secrets {
+		r.since = max(r.since, secret.Version.Stamp)
+	}
+	return r, n.decryptSecrets(store, p)
 }
 
 // decryptSecrets replaces the references to secrets in p.Notification with their values.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"time"
 
@@ -57,6 +56,9 @@ type worker struct {
 	handled  map[itemID]bool // items after the position that need not be sent again
 	due      time.Time       // when the next digest or object is sent
 	nextBeat time.Time
+	deferred []*deferredMail // oldest first
+
+	lastRoute *route // the most recent route that could be resolved, for a last message
 
 	progress    fleet.Delivery // the position (Seq), counters and failures
 	committed   fleet.Delivery // progress as of committedAt
@@ -104,6 +106,7 @@ func (w *worker) run(ctx context.Context) {
 		var pause time.Duration
 		if err != nil {
 			pause = w.handleFailure(err)
+			w.sendLastMessageIfDue(ctx)
 		}
 		untilCommit := w.commit(ctx)
 		if w.hasHeartbeat() {
@@ -119,8 +122,8 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// awaitWork waits until one of the channels is closed, or the next commit, heartbeat or inventory
-// upload is due.
+// awaitWork waits until one of the channels is closed, or the next commit, heartbeat, inventory
+// upload or deferred mail is due.
 func (w *worker) awaitWork(ctx context.Context, trailGrown, storeAbandoned <-chan struct{}, untilCommit time.Duration) {
 	wakeIn := untilCommit
 	if w.hasHeartbeat() {
@@ -128,6 +131,9 @@ func (w *worker) awaitWork(ctx context.Context, trailGrown, storeAbandoned <-cha
 	}
 	if w.syncsInventory() {
 		wakeIn = min(wakeIn, time.Until(w.route.inventoryDue))
+	}
+	for _, d := range w.deferred {
+		wakeIn = min(wakeIn, time.Until(d.due))
 	}
 
 	timer := time.NewTimer(wakeIn)
@@ -159,10 +165,13 @@ func (w *worker) refresh() error {
 		w.edited = w.edited || old != nil
 		w.rejections = 0
 	}
+	w.lastRoute = cmp.Or(r, w.lastRoute)
 
-	// The queued events were selected with the old filter and permissions.
+	// The queued and deferred events were selected with the old filter and permissions.
 	permissionsChanged := r == old && r != nil && permissionsOf(r.owner) != oldPermissions
 	if r != old || permissionsChanged {
+		w.progress.Seq = w.durableProgress().Seq
+		w.deferred = nil
 		w.queue = queue{end: w.progress.Seq}
 	}
 	return err
@@ -180,6 +189,7 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	if err := w.refresh(); err != nil {
 		return false, err
 	}
+	w.retryDeferred(ctx)
 
 	// A digest takes every event so far. Other sinks finish the queue before more lines are read.
 	if len(w.queue.items) == 0 || w.route.batchesEvents() {
@@ -202,11 +212,11 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 
 	items := slices.Clone(w.next())
 	w.sendBegan = time.Now()
-	refused, err := w.send(ctx, items)
+	sent, err := w.send(ctx, items)
 	if err != nil {
 		return false, err
 	}
-	w.noteDelivery(items, refused)
+	w.noteDelivery(items, sent)
 	return false, nil
 }
 
@@ -225,18 +235,14 @@ func (w *worker) stepWithEmptyQueue(ctx context.Context) (idle bool, err error) 
 // advancePosition moves the position in the audit trail past the lines that have no queued item.
 func (w *worker) advancePosition() { w.remove(nil) }
 
-// noteDelivery records a successful attempt, and schedules the next batch. refused describes the
-// recipients that a mail server did not accept, if any.
-func (w *worker) noteDelivery(items []item, refused string) {
+// noteDelivery records a successful attempt, and schedules the next batch.
+func (w *worker) noteDelivery(items []item, sent *sinks.Message) {
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
 	w.noteRecovery(last)
 	w.rejecting = time.Time{}
-	w.since = time.Now() // refused recipients are a new failure, which starts now
-	if refused != "" {
-		w.recordFailure(errorText(errors.New(refused)), messageDropped, first, last)
-	}
 	w.progress.Sent += uint64(len(items) + w.queue.omitted)
 	w.progress.LastSent = w.host.Stamp().UnixNano()
+	w.noteRefusals(&deferredMail{message: sent, first: first, last: last, since: time.Now()})
 	w.remove(items)
 
 	switch {
@@ -287,14 +293,14 @@ func (w *worker) awaitBatch(ctx context.Context) error {
 // commitInterval returns how long after the last commit the current progress is due. The more a new
 // leader or an operator would miss, the shorter it is. needed is false if there is nothing to commit.
 func (w *worker) commitInterval() (interval time.Duration, needed bool) {
-	current, old := &w.progress, &w.committed
+	current, old := w.durableProgress(), w.committed
 	startedOrStoppedFailing := (current.Error == "") != (old.Error == "")
 	movedFar := current.Seq >= old.Seq+auditformat.SegmentLines
 
 	switch {
 	case startedOrStoppedFailing:
 		return 0, true
-	case current.Sent != old.Sent, !slices.Equal(current.Failures, old.Failures), movedFar:
+	case current.Sent != old.Sent, current.LastSent != old.LastSent, !slices.Equal(current.Failures, old.Failures), movedFar:
 		return commitEvery, true
 	case current.Error != old.Error: // it is still failing, with another message
 		return time.Minute, true
@@ -318,14 +324,14 @@ func (w *worker) commit(ctx context.Context) time.Duration {
 		return wait
 	}
 
-	current := &w.progress
-	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *current})
+	current := w.durableProgress()
+	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: current})
 	if err = cmp.Or(err, a.Err); err != nil {
 		w.log.Debug("failed to commit a notification's progress", "name", current.Name, "err", err)
 		return commitEvery
 	}
 
-	w.committed = *current
+	w.committed = current
 	w.committedAt = time.Now()
 	w.edited = false
 	return idleCommitEvery

@@ -11,6 +11,7 @@ import (
 	"net"
 	netmail "net/mail"
 	"net/textproto"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/notification"
 )
 
 // Size limits of a mail's body, in bytes.
@@ -39,6 +41,8 @@ type mail struct {
 	password              string
 	from                  *netmail.Address
 	to                    []*netmail.Address
+
+	localRelay string // the address to use if nothing listens on address; see localRelayOf
 }
 
 func newMail(cfg Config) (Sink, error) {
@@ -56,6 +60,8 @@ func newMail(cfg Config) (Sink, error) {
 		return nil, errors.New("specify at least one recipient")
 	}
 
+	m.localRelay = localRelayOf(cfg)
+
 	m.from, err = parseMailAddress(cfg.Mail.From)
 	if err != nil {
 		return nil, err
@@ -68,6 +74,23 @@ func newMail(cfg Config) (Sink, error) {
 		m.to = append(m.to, to)
 	}
 	return m, nil
+}
+
+// localRelayOf returns port 25 for smtp://localhost, and otherwise "". A mail server for local
+// programs usually listens only there, and has no trusted certificate. TLS is not needed, because
+// the connection stays on this host and carries no password.
+func localRelayOf(cfg Config) string {
+	u, err := url.Parse(strings.TrimSpace(cfg.Mail.Server))
+	if err != nil || u.Scheme != "smtp" || u.Port() != "" {
+		return ""
+	}
+
+	loopback := strings.EqualFold(u.Hostname(), "localhost") || net.ParseIP(u.Hostname()).IsLoopback()
+	proxied := cfg.Proxy != "" && cfg.Proxy != notification.NoProxy
+	if !loopback || proxied || cfg.Mail.User != "" {
+		return ""
+	}
+	return net.JoinHostPort(u.Hostname(), mailPorts["smtp+insecure"])
 }
 
 func parseMailAddress(text string) (*netmail.Address, error) {
@@ -89,9 +112,29 @@ func envelopeAddress(a *netmail.Address) string {
 // delay every later message to the others.
 func (m *mail) Send(ctx context.Context, msg *Message) error {
 	conn, err := m.cfg.route().Dial(ctx, "tcp", m.address)
-	if err != nil {
+	if err == nil {
+		return m.sendOver(ctx, conn, msg)
+	}
+	if m.localRelay == "" {
 		return err
 	}
+
+	conn, relayErr := m.cfg.route().Dial(ctx, "tcp", m.localRelay)
+	if relayErr != nil {
+		return fmt.Errorf("%w; %w", err, relayErr)
+	}
+	if peer, _ := conn.RemoteAddr().(*net.TCPAddr); peer == nil || !peer.IP.IsLoopback() {
+		conn.Close()
+		return err // the resolver has another address for "localhost"
+	}
+
+	relay := *m
+	relay.scheme, relay.address = "smtp+insecure", m.localRelay
+	return relay.sendOver(ctx, conn, msg)
+}
+
+// sendOver sends a message, and closes conn.
+func (m *mail) sendOver(ctx context.Context, conn net.Conn, msg *Message) error {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
@@ -105,15 +148,9 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 		return m.failure("sender "+m.from.Address, err)
 	}
 
-	var refused []string
-	for _, to := range m.to {
-		if err := client.Rcpt(envelopeAddress(to)); err != nil {
-			refused = append(refused, m.failure("recipient "+to.Address, err).Error())
-		}
-	}
-	refusals := strings.Join(refused, "; ")
-	if len(refused) == len(m.to) {
-		return errors.New(refusals)
+	accepted, refused := m.addRecipients(client, msg.Only)
+	if accepted == 0 {
+		return cmp.Or(refused.Err(), errors.New("the message has no recipient"))
 	}
 
 	text, err := m.compose(msg, refused)
@@ -128,14 +165,35 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 		return m.failure("DATA", err)
 	}
 	if err := data.Close(); err != nil {
-		reply, ok := errors.AsType[*textproto.Error](err)
-		permanent := ok && reply.Code/100 == 5
-		return &Error{Err: m.failure("message", err), Rejected: permanent}
+		return &Error{Err: m.failure("message", err), Rejected: isPermanent(err)}
 	}
 
-	msg.Refused = clip(refusals, maxErrorText)
+	msg.Refused = refused
 	_ = client.Text.PrintfLine("QUIT") // the message is accepted, whatever follows
 	return nil
+}
+
+// addRecipients names the recipients to the server. only is as in Message.
+func (m *mail) addRecipients(client *smtp.Client, only []string) (accepted int, refused Refusals) {
+	for _, to := range m.to {
+		if len(only) > 0 && !slices.Contains(only, to.Address) {
+			continue
+		}
+
+		if err := client.Rcpt(envelopeAddress(to)); err != nil {
+			reason := m.failure("recipient "+to.Address, err).Error()
+			refused = append(refused, Refusal{Recipient: to.Address, Reason: reason, Temporary: !isPermanent(err)})
+		} else {
+			accepted++
+		}
+	}
+	return accepted, refused
+}
+
+// isPermanent reports whether an error is a 5xx reply.
+func isPermanent(err error) bool {
+	reply, ok := errors.AsType[*textproto.Error](err)
+	return ok && reply.Code/100 == 5
 }
 
 // limitedConn bounds what a server can make the client buffer.
@@ -256,7 +314,7 @@ func (m *mail) messageID(msg *Message) string {
 }
 
 // compose returns the message, with its headers.
-func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
+func (m *mail) compose(msg *Message, refused Refusals) ([]byte, error) {
 	d := digestOf(msg)
 	noEscaping := func(s string) string { return s } // the body is plain text
 	body := d.list(maxMailText, noEscaping) + "\n\n"
@@ -272,7 +330,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 		body += report + "\n"
 	}
 	for _, refusal := range refused {
-		body += "Not delivered to everyone: " + refusal + "\n"
+		body += "Not delivered to everyone: " + refusal.Reason + "\n"
 	}
 	body += fmt.Sprintf("Sent by notification %s of fleet %s.\n", oneLine(m.cfg.Name), oneLine(m.cfg.Fleet))
 

@@ -43,7 +43,7 @@ func TestMailWithSTARTTLS(t *testing.T) {
 	if id := got[0].Header.Get("Message-ID"); !strings.HasSuffix(id, "@example.org>") || id != got[1].Header.Get("Message-ID") || id == got[2].Header.Get("Message-ID") {
 		t.Errorf("message IDs: %s", got)
 	}
-	for _, text := range []string{some.Refused, got[2].Body} {
+	for _, text := range []string{some.Refused.Err().Error(), got[2].Body} {
 		if !strings.Contains(text, "gone@example.org: 550") || !strings.Contains(text, "full@example.org: 452") || strings.Contains(text, "hunter2") {
 			t.Errorf("refusals: %s", text)
 		}
@@ -144,5 +144,66 @@ func TestMailSpellsOutApproval(t *testing.T) {
 		"  Answer at: https://fleet.example.com/approvals/7c1e\r\n"
 	if got := s.Messages()[0].Body; !strings.Contains(got, want) {
 		t.Errorf("the body is %q, want it to contain %q", got, want)
+	}
+}
+
+// A server greylists one recipient and does not know another. The second attempt goes only to the first.
+func TestMailRetriesOnlyDeferredRecipients(t *testing.T) {
+	t.Parallel()
+	s := smtptest.Start(t, smtptest.Options{
+		Scheme:  "smtp+insecure",
+		Replies: map[string]string{"gone@example.org": "550 5.1.1 no such user"},
+		Once:    map[string]string{"grey@example.org": "450 4.2.0 greylisted"},
+	})
+	n := mailTo(s, "", "ops@example.org", "Grey <grey@example.org>", "gone@example.org")
+
+	m := sampleMessage()
+	testcheck.NoError(t, sendOnce(t, n, m))
+	temporary, _ := m.Refused.Split()
+	m.Only = temporary.Recipients()
+	testcheck.NoError(t, sendOnce(t, n, m))
+
+	var got []string
+	for _, received := range s.Messages() {
+		got = append(got, strings.Join(received.To, "+"))
+	}
+	if want := []string{"ops@example.org", "grey@example.org"}; !slices.Equal(got, want) || len(m.Refused) > 0 {
+		t.Errorf("the mails went to %q with the refusals %v, want %q and none", got, m.Refused, want)
+	}
+}
+
+// Mail goes to port 25 without TLS only if it stays on this host, and the URL leaves the port open.
+func TestWhichServersHaveALocalRelay(t *testing.T) {
+	for _, test := range []struct{ server, user, proxy, want string }{
+		{server: "smtp://localhost", want: "localhost:25"},
+		{server: "smtp://[::1]", proxy: "none", want: "[::1]:25"},
+		{server: "smtp://localhost:587"},
+		{server: "smtps://localhost"},
+		{server: "smtp://mail.example.org"},
+		{server: "smtp://localhost", user: "ana"},
+		{server: "smtp://localhost", proxy: "http://proxy.example.org"},
+	} {
+		n := fleet.Notification{Proxy: test.proxy, Mail: &fleet.MailSink{Server: test.server, User: test.user}}
+		if got := localRelayOf(Config{Notification: n}); got != test.want {
+			t.Errorf("%+v: got %q, want %q", test, got, test.want)
+		}
+	}
+}
+
+// smtp://localhost keeps using the submission port while a server listens there, and otherwise uses the relay.
+func TestMailFallsBackToTheLocalRelay(t *testing.T) {
+	t.Parallel()
+	submission := smtptest.Start(t, smtptest.Options{})
+	relay := smtptest.Start(t, smtptest.Options{Scheme: "smtp+insecure"})
+	sink, err := newMail(Config{Notification: mailTo(submission, "", "ops@example.org")})
+	testcheck.NoError(t, err)
+	sink.(*mail).localRelay = strings.TrimPrefix(relay.URL, "smtp+insecure://") // a test cannot listen on port 25
+
+	testcheck.NoError(t, sink.Send(t.Context(), sampleMessage()))
+	submission.Stop()
+	testcheck.NoError(t, sink.Send(t.Context(), sampleMessage()))
+
+	if first, second := len(submission.Messages()), len(relay.Messages()); first != 1 || second != 1 {
+		t.Errorf("the submission port got %d mails and the relay %d, want 1 each", first, second)
 	}
 }

@@ -48,8 +48,54 @@ type Message struct {
 	// Counts of the events that a digest covers but does not list.
 	Omitted, OmittedFailures int
 
+	// Only limits a mail to these recipients, unless it is empty.
+	Only []string
+
 	// Refused lists the rejected recipients. Send sets it if only some were accepted.
-	Refused string
+	Refused Refusals
+}
+
+// A Refusal is a recipient whom a mail server did not accept.
+type Refusal struct {
+	Recipient string
+	Reason    string // names the recipient, and contains no secret
+	Temporary bool   // a later attempt can succeed, as after greylisting
+}
+
+// Refusals are those of one message.
+type Refusals []Refusal
+
+// Split separates the refusals that are worth another attempt from the others.
+func (all Refusals) Split() (temporary, permanent Refusals) {
+	for _, r := range all {
+		if r.Temporary {
+			temporary = append(temporary, r)
+		} else {
+			permanent = append(permanent, r)
+		}
+	}
+	return temporary, permanent
+}
+
+// Recipients returns the addresses, for Message.Only.
+func (all Refusals) Recipients() (addresses []string) {
+	for _, r := range all {
+		addresses = append(addresses, r.Recipient)
+	}
+	return addresses
+}
+
+// Err returns the reasons as one error, or nil if there are none.
+func (all Refusals) Err() error {
+	if len(all) == 0 {
+		return nil
+	}
+
+	var reasons []string
+	for _, r := range all {
+		reasons = append(reasons, r.Reason)
+	}
+	return errors.New(strings.Join(reasons, "; "))
 }
 
 // MaxBatch is the largest number of events in a message.

@@ -66,7 +66,7 @@ func List(ctx context.Context, api *client.Client) ([]fleet.NotificationView, er
 	return api.Notifications(ctx, "")
 }
 
-// Test has the leader send a test event, and returns its notes.
+// Test has every voter send a test event, and returns the notes.
 func Test(ctx context.Context, api *client.Client, name string) ([]string, error) {
 	sent, err := api.TestNotification(ctx, name)
 	return sent.Notes, err

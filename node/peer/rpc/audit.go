@@ -32,7 +32,7 @@ type AuditLinesResponse struct {
 	Start uint64 `msgpack:"s"` // the first line that the voter keeps
 }
 
-// TestSinkRequest asks the leader to send a test event to a notification's sink.
+// TestSinkRequest asks a voter to send a test event to a notification's sink.
 type TestSinkRequest struct {
 	Name string `msgpack:"n"`
 	ID   string `msgpack:"i"` // event ID

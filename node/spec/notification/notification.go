@@ -4,6 +4,8 @@ package notification
 import (
 	"encoding/json"
 	"iter"
+	"net/url"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -55,6 +57,52 @@ func WebURL(n *fleet.Notification) string {
 		return n.Teams.URL
 	}
 	return ""
+}
+
+// RevealsSecret reports whether a message shows the value of a secret to a server that the owner chose.
+func RevealsSecret(n *fleet.Notification) bool {
+	for field := range Secrets(n) {
+		switch field {
+		case "Webhook.SigningKey", "S3.SecretKey", "ClientKey": // these only sign
+		case "Proxy": // it goes to the server that it names
+		case "Webhook.URL", "Slack.URL", "Teams.URL": // so do these, but a proxy can see them
+			if n.Proxy != "" && n.Proxy != NoProxy {
+				return true
+			}
+		default:
+			return true
+		}
+	}
+	return false
+}
+
+// Hosts yields the name of each field with a server or proxy, and the host in it. It skips a field that
+// refers to a secret.
+func Hosts(n *fleet.Notification) iter.Seq2[string, string] {
+	fields := []namedField{{"Proxy", &n.Proxy}}
+	switch {
+	case n.Webhook != nil:
+		fields = append(fields, namedField{"Webhook.URL", &n.Webhook.URL})
+	case n.Slack != nil:
+		fields = append(fields, namedField{"Slack.URL", &n.Slack.URL})
+	case n.Teams != nil:
+		fields = append(fields, namedField{"Teams.URL", &n.Teams.URL})
+	case n.Mail != nil:
+		fields = append(fields, namedField{"Mail.Server", &n.Mail.Server})
+	case n.Syslog != nil:
+		fields = append(fields, namedField{"Syslog.Server", &n.Syslog.Server})
+	case n.S3 != nil:
+		fields = append(fields, namedField{"S3.Endpoint", &n.S3.Endpoint})
+	}
+
+	return func(yield func(field, host string) bool) {
+		for _, f := range fields {
+			u, err := url.Parse(strings.TrimSpace(*f.text))
+			if err == nil && u.Hostname() != "" && !yield(f.name, u.Hostname()) {
+				return
+			}
+		}
+	}
 }
 
 type namedField struct {

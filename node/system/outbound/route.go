@@ -235,6 +235,14 @@ func (r Route) checkProxied(ctx context.Context, host string) error {
 	return nil
 }
 
+// AlwaysLocal reports whether a confined Route rejects a host on every machine, whatever DNS answers.
+func AlwaysLocal(host string) bool {
+	if a, err := netip.ParseAddr(host); err == nil {
+		return isLocal(a)
+	}
+	return strings.EqualFold(host, "localhost")
+}
+
 // Tests replace these.
 var (
 	lookup       = net.DefaultResolver.LookupNetIP

@@ -45,7 +45,7 @@ export function Notifications(_: { path: string[] }) {
           command={["notify", "test", operand(Name)]}
           onDone={(outcome) => announce(`The destination of ${Name} accepted the test event.`, outcome)}
         >
-          The leader sends it now, and reports the result.
+          Every voter sends one now, and reports the result.
         </ActionButton>
       )}
       <EditButton kind="notification" name={Name} />
