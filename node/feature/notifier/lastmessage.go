@@ -5,8 +5,8 @@ package notifier
 // the silence for health. So the leader sends it one last message.
 //
 // The former owner may control the sink, and must gain nothing from that message. Its text is fixed.
-// It goes only to an address that they may still reach. It uses only values of secrets that they could
-// read, and shows the sink no value that it has not received before.
+// It goes only to an address that they may still reach, or to a mail server. It uses only values of
+// secrets that they could read, and shows the sink no value that it has not received before.
 
 import (
 	"context"
@@ -66,7 +66,7 @@ func (w *worker) sendLastMessage(ctx context.Context) error {
 	}
 
 	owner, _ := store.ActiveOwner(version, w.host.Stamp().UnixNano()) // nil if they were removed
-	confined := statewriter.IsConfined(owner)
+	confined := statewriter.IsConfined(owner) && !isDirectMail(r.config)
 	sink, err := w.cfg.NewSink(sinks.Config{Notification: *r.config, Name: name, Fleet: store.Fleet().Name, Confined: confined})
 	if err != nil {
 		return err
@@ -75,6 +75,12 @@ func (w *worker) sendLastMessage(ctx context.Context) error {
 
 	event := events.Stopped(store.Fleet().ID, name, time.Unix(0, w.progress.FailingSince))
 	return sink.Send(ctx, &sinks.Message{Events: []fleet.Event{event}})
+}
+
+// isDirectMail reports whether a notification connects straight to a mail server. Nothing is sent before
+// that server's greeting, so even on the voter itself, no other service can be made to act.
+func isDirectMail(n *fleet.Notification) bool {
+	return n.Mail != nil && (n.Proxy == "" || n.Proxy == notification.NoProxy)
 }
 
 // hasSentOver reports whether the sink has accepted an event or a test with a route's secrets.

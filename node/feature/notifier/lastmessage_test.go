@@ -62,8 +62,8 @@ func TestEverySinkGetsOneLastMessage(t *testing.T) {
 		}
 
 		for name := range all {
-			if !w.wantLastMessage(name).config.Confined {
-				w.t.Errorf("%s may connect to the voter, want it confined", name)
+			if got, want := w.wantLastMessage(name).config.Confined, name != "mail"; got != want {
+				w.t.Errorf("%s is barred from the voter's own services: %t, want %t", name, got, want)
 			}
 		}
 		if got := len(w.tried("alive")); got != heartbeats {

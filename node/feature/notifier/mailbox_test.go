@@ -139,12 +139,13 @@ func TestLastMessageReachesTheMailbox(t *testing.T) {
 	})
 }
 
-// A removed owner may not reach the voter's own services, so a relay there gets no last message.
-func TestLastMessageStaysOffTheVoter(t *testing.T) {
+// The owner is removed, and the mail server is on the voter, as in the guide. It still gets the last message.
+func TestLastMessageReachesALocalRelay(t *testing.T) {
 	withMailbox(t, smtptest.Options{}, func(w *world, server *smtptest.Server) {
 		w.removeOwner()
 		time.Sleep(time.Hour)
 
-		w.wantMails(server, "ops", "", 0)
+		w.wantMails(server, "ops", "Notification mail has stopped", 1)
+		w.wantMails(server, "ops", "/p1", 0)
 	})
 }
