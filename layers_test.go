@@ -82,7 +82,7 @@ var (
 	}
 
 	// replicated packages give the same result for the same input on every voter.
-	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/commandbuild", "node/spec/policy", "node/command/engine", "node/command/ssmview"}
+	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "raftfsm/timereset", "node/spec/commandbuild", "node/spec/policy", "node/command/engine", "node/command/ssmview"}
 
 	// Packages that may start processes. node/system/process runs commands, node/system/login a
 	// session's processes, node/system/browser the user's browser, and node/gateway/awsrun the command of

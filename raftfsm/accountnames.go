@@ -140,7 +140,7 @@ func (r *restorer) verifyAccountLogin(row *state.AccountLogin) (*state.Lease, er
 		return nil, err
 	}
 	l := &state.Lease{Stamp: row.Stamp, Created: row.Stamp, Request: row.Request, Proof: row.Proof, Attestation: row.Attestation}
-	if err := populateLease(l); err != nil {
+	if err := r.populateStoredLease(l); err != nil {
 		return nil, err
 	}
 

@@ -82,7 +82,7 @@ func authorize(v state.View, find principalLookup, level uint32, operation strin
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := checkProofSigner(p, op, stamp); err != nil {
+	if err := checkProofSigner(v, p, op, stamp); err != nil {
 		return nil, nil, err
 	}
 
@@ -112,7 +112,7 @@ func parseProofFor(v state.View, operation string, request, proof []byte) (*iden
 }
 
 // checkProofSigner checks that op signed a proof, and that neither of them has expired at stamp.
-func checkProofSigner(p *identity.SignedProof, op *fleet.Operator, stamp int64) error {
+func checkProofSigner(v state.View, p *identity.SignedProof, op *fleet.Operator, stamp int64) error {
 	i := slices.IndexFunc(op.Keys, func(k fleet.PublicKey) bool { return k.ID() == p.Key })
 	if i < 0 {
 		return fleet.Errorf(fleet.Unauthenticated, "key %s does not belong to operator %q", p.Key, p.Operator)
@@ -121,9 +121,14 @@ func checkProofSigner(p *identity.SignedProof, op *fleet.Operator, stamp int64) 
 		return err
 	}
 
-	if err := checkLifetime(p.NotAfter, stamp); err != nil {
+	resets := v.TimeResets()
+	if err := checkLifetime(p.NotAfter, resets.Original(stamp)); err != nil {
 		return err
 	}
+	if err := resets.CheckProof(&p.Proof, stamp); err != nil {
+		return err
+	}
+
 	if expired := op.Over(stamp); !expired {
 		return nil
 	}

@@ -70,7 +70,7 @@ func checkLeaseEffect(v state.View, owner *fleet.Operator, request []byte, stamp
 		Request:     request,
 		Attestation: &entry.Attestation{}, // a placeholder: the voters may not have signed yet
 	}
-	if err := readLeaseRequest(l); err != nil {
+	if err := readLeaseRequest(l, stamp); err != nil {
 		return err
 	}
 	l.Parent = owner.Name

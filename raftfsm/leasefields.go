@@ -17,8 +17,15 @@ import (
 )
 
 // populateLease fills in the fields of a lease that follow from its request, and its proof or attestation.
-func populateLease(l *state.Lease) error {
-	if err := readLeaseRequest(l); err != nil {
+func populateLease(l *state.Lease) error { return populateLeaseAt(l, l.Stamp) }
+
+// populateStoredLease is populateLease for a lease in a snapshot, which a reset may have restamped.
+func (r *restorer) populateStoredLease(l *state.Lease) error {
+	return populateLeaseAt(l, r.originalStamp(l.Stamp))
+}
+
+func populateLeaseAt(l *state.Lease, issued int64) error {
+	if err := readLeaseRequest(l, issued); err != nil {
 		return err
 	}
 	if l.Attestation == nil {
@@ -27,7 +34,7 @@ func populateLease(l *state.Lease) error {
 	return readLeaseAttestation(l)
 }
 
-func readLeaseRequest(l *state.Lease) error {
+func readLeaseRequest(l *state.Lease, issued int64) error {
 	req, err := entry.ParseCreateLease(l.Request)
 	if err != nil {
 		return err
@@ -41,7 +48,7 @@ func readLeaseRequest(l *state.Lease) error {
 	l.Login = req.Login
 	l.Parent = fleet.OperatorName(req.Parent)
 
-	if l.Until > l.Stamp+int64(entry.MaxLeaseLife) {
+	if l.Until > issued+int64(entry.MaxLeaseLife) {
 		return fleet.Errorf(fleet.Invalid, "a lease can last at most %d days", entry.MaxLeaseLife/(24*time.Hour)).
 			WithHint("for longer access, use: fleet operator add NAME --until DATE")
 	}

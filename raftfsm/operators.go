@@ -147,7 +147,7 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 		Name:  fleet.OperatorName(req.Name),
 		May:   mayOf(req.May, req.Roles),
 		Roles: req.Roles,
-		Until: req.Until * int64(time.Second),
+		Until: s.TimeResets().Expiry(s.stamp, req.Until*int64(time.Second)), // Restore replays changes from before a reset
 	}
 
 	// A key or Service asks for a new operator. Otherwise the request changes an existing one.

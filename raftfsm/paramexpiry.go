@@ -194,7 +194,7 @@ func (r *restorer) expirySigned(d *fleet.Definition) bool {
 	if v.Stamp > r.step.LastStamp() {
 		return false
 	}
-	return parampolicy.Of(d).Expired(time.Unix(0, v.Stamp))
+	return parampolicy.Of(d).Expired(time.Unix(0, r.originalStamp(v.Stamp)))
 }
 
 // checkPolicies rejects a snapshot's definition d if it has policies that this replica knows to be

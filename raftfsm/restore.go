@@ -95,6 +95,7 @@ var tables = []tableLoader{
 	{tableFleet, loader((*restorer).loadFleet)},
 	{tableTrust, loader((*restorer).loadTrust)},
 	{tableClock, loader((*restorer).loadClock)},
+	{tableTimeResets, loader((*restorer).loadTimeReset)},
 	{tableOperators, loader((*restorer).loadOperator)},
 	{tableAppoint, loader((*restorer).loadAppointment)},
 	{tableLeases, loader((*restorer).loadLease)},
@@ -251,6 +252,7 @@ func (r *restorer) checkWhole() error {
 	}
 
 	checks := []func() error{
+		r.checkTimeResets,
 		r.checkAppointments,
 		r.checkActivationUse,
 		r.checkGossipKeys,

@@ -55,7 +55,7 @@ func (r *restorer) checkAttestation(a *entry.Attestation, kind entry.Kind, reque
 
 	signers := r.step.SigningTrust(&entry.Derived{Epoch: e.Epoch, TrustVersion: e.TrustVersion})
 	signed := signers != nil && a.SignedBy(signers.Trust)
-	matches := e.Fleet == r.step.fleet && e.Kind == kind && withinDerivedLife(stamp, e.Stamp)
+	matches := e.Fleet == r.step.fleet && e.Kind == kind && withinDerivedLife(r.originalStamp(stamp), e.Stamp)
 
 	// Former voters can still sign under their old trust.json, so a new attestation must not name one.
 	known := r.old.Trust()

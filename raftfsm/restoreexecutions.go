@@ -107,6 +107,7 @@ func (r *restorer) loadExecution(row *state.Execution) error {
 		if err != nil {
 			return err
 		}
+		restampRecord(d, r.step.TimeResets())
 		row.Execution = d.Execution
 	}
 	if row.ID == "" || row.ID != row.Key {
@@ -144,7 +145,8 @@ func (r *restorer) verifyRecord(row, known *state.Execution) (*entry.Derived, er
 	// use that time to order versions of their association lists.
 	endsRollout := d.Execution.Type == fleet.AssociationType && !d.Execution.Open()
 	validFrom, validUntil := recordValidity(d)
-	if endsRollout && (row.Stamp < validFrom || row.Stamp > validUntil) {
+	ended := r.originalStamp(row.Stamp)
+	if endsRollout && (ended < validFrom || ended > validUntil) {
 		return nil, fmt.Errorf("the end time of execution %s does not match its signed record", row.Key)
 	}
 	return d, nil

@@ -30,7 +30,7 @@ func (r *restorer) loadLease(l *state.Lease) error {
 	if err := entry.CheckStamp(l.Stamp); err != nil {
 		return err
 	}
-	if err := populateLease(l); err != nil {
+	if err := r.populateStoredLease(l); err != nil {
 		return err
 	}
 	if r.step.Lease(l.Key.ID()) != nil {

@@ -202,7 +202,7 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 	if err := l.Verify(row.Node.Key); err != nil {
 		return err
 	}
-	if err := checkLeaveAge(l, row.Node.Name, stored.Stamp); err != nil {
+	if err := checkLeaveAge(l, row.Node.Name, r.originalStamp(stored.Stamp)); err != nil {
 		return err
 	}
 	if l.Fleet != r.step.fleet || l.Node != id || stored.Stamp != row.At {
@@ -238,11 +238,11 @@ func (r *restorer) verifyEnrollment(id fleet.NodeID) (*fleet.Node, error) {
 	if err := req.Verify(activationReq.Key()); err != nil {
 		return nil, err
 	}
-	expires, err := activationReq.Expires(activation.Stamp)
+	expires, err := activationReq.Expires(r.originalStamp(activation.Stamp))
 	if err != nil {
 		return nil, err
 	}
-	if stored.Stamp < activation.Stamp || stored.Stamp >= expires {
+	if stored.Stamp < activation.Stamp || r.originalStamp(stored.Stamp) >= expires {
 		return nil, fmt.Errorf("node %s enrolled when activation %s was not valid", id, p.Activation)
 	}
 

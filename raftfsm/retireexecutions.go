@@ -129,10 +129,15 @@ func (s *step) retireExecutions() (n int, commands []*fleet.Command) {
 	gone := s.executionsToRetire()
 	for _, e := range gone {
 		commands = append(commands, s.commandsOf(e)...)
-		for _, signal := range s.RequestsBelow(entry.KindSignal, state.SignalObject(e.ID, "")) {
-			s.DeleteRequest(signal)
-		}
-		s.DeleteExecution(e)
+		s.deleteExecution(e)
 	}
 	return len(gone), commands
+}
+
+// deleteExecution deletes an execution with its signals.
+func (s *step) deleteExecution(e *state.Execution) {
+	for _, signal := range s.RequestsBelow(entry.KindSignal, state.SignalObject(e.ID, "")) {
+		s.DeleteRequest(signal)
+	}
+	s.DeleteExecution(e)
 }

@@ -18,6 +18,7 @@ const (
 	tableFleet         = "fleet"
 	tableTrust         = "trust"
 	tableClock         = "clock"
+	tableTimeResets    = "timeresets"
 	tableOperators     = "operators"
 	tableAppoint       = "appointments"
 	tableLeases        = "leases"
@@ -77,6 +78,9 @@ func emitStateRows(v state.View, emit emitFunc) error {
 	out.add(tableFleet, &bytesRow{f.Signed})
 	out.add(tableTrust, &bytesRow{v.Trust().Raw()})
 	out.add(tableClock, &clockRow{v.LastStamp()})
+	for _, reset := range v.TimeResets() {
+		out.add(tableTimeResets, &bytesRow{reset.Signed})
+	}
 	out.add(tableOperators, firstOperator(v))
 	addRows(out, tableAppoint, v.Appointments())
 	addRows(out, tableLeases, v.Leases())

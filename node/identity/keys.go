@@ -47,6 +47,7 @@ const (
 	UseAudit      Use = "fleet audit v1"      // quorum key: the checkpoint of an audit export
 	UseBundle     Use = "fleet bundle v1"     // a key of its own: the manifest of a bundle or of evidence
 	UseRootChange Use = "fleet rootchange v1" // root key, or every quorum key: approves the next root key
+	UseTimeReset  Use = "fleet timereset v1"  // root key: moves fleet time back
 )
 
 // PrivateKey is an Ed25519 key that cannot be printed, logged or compared. The zero value

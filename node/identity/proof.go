@@ -2,6 +2,7 @@ package identity
 
 import (
 	"context"
+	"encoding/binary"
 	"regexp"
 	"sync"
 	"time"
@@ -33,6 +34,15 @@ type Proof struct {
 	Body      fleet.Digest       `msgpack:"b"`
 	Nonce     [16]byte           `msgpack:"n"` // deduplicates retries of a request
 	NotAfter  int64              `msgpack:"e"` // Unix nanoseconds
+}
+
+// NonceAfterReset returns a nonce that names the last reset of fleet time by its epoch, which shows
+// that a proof was signed after it. An epoch of 0 means that there was no reset.
+func NonceAfterReset(nonce [16]byte, epoch uint32) [16]byte {
+	if epoch != 0 {
+		binary.BigEndian.PutUint32(nonce[:], epoch)
+	}
+	return nonce
 }
 
 type proof struct {

@@ -19,6 +19,9 @@ const (
 	PatchRiskPrefix      = "patch-risk/"      // COMMAND/HOST: it was patched while its cluster was incomplete
 )
 
+// PatchReportedCondition has the end and the ID of the last patch run that was announced.
+const PatchReportedCondition = "patch-reported"
+
 // Values of PatchHost.Kind. All but the first are also codes of status warnings.
 const (
 	PatchInstalling    = "Installing"

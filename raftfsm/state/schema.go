@@ -103,6 +103,8 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 	"trust": table("trust", id(singletonKey[trustRow])),
 	"clock": table("clock", id(singletonKey[clockRow])),
 
+	"timeresets": table("timeresets", id(singletonKey[timeResetsRow])),
+
 	"operators": table("operators",
 		id(func(o *fleet.Operator) string { return string(o.Name) }),
 		&memdb.IndexSchema{Name: "key", AllowMissing: true, Indexer: multiKeyed[fleet.Operator]{keys: operatorKeys}}),

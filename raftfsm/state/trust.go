@@ -48,7 +48,7 @@ func (t *Txn) PutTrust(trust *identity.Trust) { t.put("trust", &trustRow{trust})
 type clockRow struct{ stamp int64 }
 
 // LastStamp returns the time of the last entry that changed the state, in Unix nanoseconds, or
-// zero before genesis. It never decreases.
+// zero before genesis. It never decreases, except in a reset, which keeps the order of all stamps.
 func (v View) LastStamp() int64 {
 	if row := first[clockRow](v, "clock", "id", ""); row != nil {
 		return row.stamp

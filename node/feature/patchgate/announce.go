@@ -25,7 +25,7 @@ import (
 // key-value pair in the replicated state, from which later calls see that the event was emitted.
 
 const (
-	reportedKey    = "patch-reported"   // value: the end time and ID of the last announced run
+	reportedKey    = state.PatchReportedCondition
 	upcomingPrefix = "window-upcoming/" // followed by LEAD/WINDOW; value: the announced start time
 
 	// reportDelay is the wait before the end of a run is announced. It gives the inventory time to
