@@ -147,7 +147,7 @@ type AuditHost struct {
 // AuditRecord is one line of the audit trail.
 type AuditRecord struct {
 	Seq  uint64 `json:"Seq"`  // counts the lines from 1
-	Time string `json:"Time"` // fleet time in AuditTimeLayout; it never decreases
+	Time string `json:"Time"` // fleet time in AuditTimeLayout; it decreases only at a reset of fleet time
 	Activity
 
 	// Voter is set if one voter reported the activity. Without it, every voter derived the

@@ -188,7 +188,7 @@ func (s *eventStream) segment() uint64 {
 func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
 	found := errors.New("found") // stops the read
 	err := s.trail.ReadConfirmed(ctx, s.firstLineSince(until), s.next, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
-		if auditformat.TimeOf(line) < s.until {
+		if s.trail.TimeOf(seq, line) < s.until {
 			return nil
 		}
 		s.next = seq

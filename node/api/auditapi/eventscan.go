@@ -12,7 +12,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
-	"fleet/node/protocol/auditformat"
 )
 
 // scanOrder is the direction in which a stream moves through the audit trail.
@@ -88,9 +87,9 @@ func (s *eventStream) nextBatch(lines [][]byte) (_ client.EventBatch, taken int)
 	return client.EventBatch{Events: matching}, 1
 }
 
-// matching returns the events of an audit line that the caller asked for and may read.
+// matching returns the events of the next audit line that the caller asked for and may read.
 func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
-	if at := auditformat.TimeOf(line); at != "" && !s.inPeriod(at) {
+	if at := s.trail.TimeOf(s.next, line); at != "" && !s.inPeriod(at) {
 		return nil, nil
 	}
 

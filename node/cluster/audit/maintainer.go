@@ -17,6 +17,7 @@ import (
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
+	"fleet/raftfsm/timereset"
 )
 
 // Host is the quorum member that stores the trail.
@@ -64,8 +65,10 @@ type Maintainer struct {
 // New returns a Maintainer for the store in dir. Lines are kept for retention.
 func New(h Host, dir string, retention time.Duration) *Maintainer {
 	log := h.Log("audit")
+	store := Open(dir)
+	store.resets = func() timereset.List { return h.Store().TimeResets() }
 	return &Maintainer{
-		Store:     Open(dir),
+		Store:     store,
 		Notes:     openNotes(h, dir, log),
 		host:      h,
 		log:       log,

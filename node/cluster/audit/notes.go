@@ -101,6 +101,23 @@ func (n *Notes) loadQueue() {
 	}
 }
 
+// RedateQueue dates the queued notes of a stopped voter at most a moment after now, following a reset of
+// fleet time. Once a note from the future was committed, all later ones would be taken for repeats.
+func RedateQueue(dir string, now time.Time) error {
+	n := &Notes{path: filepath.Join(dir, notesFile), log: slog.New(slog.DiscardHandler)}
+	n.loadQueue()
+	if n.last <= now.UnixNano() {
+		return nil
+	}
+
+	var text []byte
+	for i, note := range n.waiting {
+		note.At = now.UnixNano() + int64(i) // strictly increasing
+		text = append(text, encodeNote(&note)...)
+	}
+	return n.replaceFile(text)
+}
+
 // parseQueuedNote decodes a line of the queue's file, and reports whether it is valid.
 func parseQueuedNote(line []byte) (note entry.Note, ok bool) {
 	if err := json.Unmarshal(line, &note); err != nil {

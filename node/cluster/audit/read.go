@@ -102,12 +102,27 @@ func (s *Store) Seek(t time.Time) uint64 {
 
 // startTime returns the time of a segment's first readable line, or "".
 func (s *Store) startTime(k uint64) string {
-	for _, line := range s.segment(k) {
+	for i, line := range s.segment(k) {
 		if line != nil {
-			return auditformat.TimeOf(line)
+			return s.TimeOf(FirstLine(k)+uint64(i), line)
 		}
 	}
 	return ""
+}
+
+// TimeOf returns the time by which to search for a line, or "". Unlike the dates in the lines, it does
+// not decrease at a reset of fleet time.
+func (s *Store) TimeOf(seq uint64, line []byte) string {
+	date := auditformat.TimeOf(line)
+	if s.resets == nil || seq > s.resets().Line() {
+		return date
+	}
+
+	at, err := time.Parse(fleet.AuditTimeLayout, date)
+	if err != nil {
+		return date
+	}
+	return s.resets().LineTime(seq, at).UTC().Format(fleet.AuditTimeLayout)
 }
 
 // File returns the path and the text of a segment's file as it is on disk. With an error,

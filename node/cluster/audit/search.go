@@ -46,7 +46,7 @@ func (s *Store) findLinesAround(ctx context.Context, t time.Time, head uint64) (
 	want := t.UTC().Format(fleet.AuditTimeLayout) // this layout sorts chronologically as text
 	from = head + 1
 	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
-		switch at := auditformat.TimeOf(line); {
+		switch at := s.TimeOf(seq, line); {
 		case at >= want:
 			from = seq
 			return errStopRead

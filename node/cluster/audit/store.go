@@ -20,6 +20,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/raftfsm/timereset"
 )
 
 // Dir is the trail's path in the data directory. It is inside the quorum store, so that it is
@@ -38,6 +39,8 @@ type Store struct {
 	dir       string
 	wake      chan struct{} // lines are waiting to be flushed
 	suspected chan struct{} // a reader found damage
+
+	resets func() timereset.List // of fleet time; nil if the trail is only written
 
 	disk sync.RWMutex // held to read or change files; taken before mu
 

@@ -42,7 +42,7 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 	const colNode, colMade, colProblem = 0, 1, 2
 	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
 		gap := HostText(s.ColumnText(colProblem))
-		if now.Sub(time.Unix(0, s.ColumnInt64(colMade))) > maxReportAge {
+		if !isFresh(f.host.Store(), s.ColumnInt64(colMade), now) {
 			gap = "the host's last report is out of date"
 		}
 		gaps[fleet.NodeID(s.ColumnText(colNode))] = gap

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
+	"fleet/raftfsm/state"
 )
 
 // A host that is absent from a query's result has passed the check only if it reported the
@@ -234,7 +235,7 @@ func (q *queryRun) hostStates(types []string, now time.Time, tracked day) (map[f
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
 		if _, ok := hosts[id]; !ok {
-			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
+			fresh := isFresh(q.request.Store, made, now)
 			hosts[id] = hostState{made: made, current: fresh && q.request.Online(id), parts: map[string]partState{}}
 		}
 		typ := s.ColumnText(2)
@@ -303,4 +304,14 @@ func (q *queryRun) scans(now time.Time) (map[fleet.NodeID]partState, error) {
 		return nil
 	})
 	return scans, err
+}
+
+// isFresh reports whether a report is recent enough to describe its host. After a reset of fleet time,
+// one from the future is not: its host may have stopped long ago.
+func isFresh(store *state.Store, made int64, now time.Time) bool {
+	age := now.Sub(time.Unix(0, made))
+	if len(store.TimeResets()) > 0 {
+		age = age.Abs()
+	}
+	return age <= maxReportAge
 }

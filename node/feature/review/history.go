@@ -80,6 +80,8 @@ type History struct {
 	start   int64 // when the trail starts
 	trimmed bool  // it had earlier lines
 
+	lastTrueTime int64 // see correctTime
+
 	leases       leaseHistory
 	providers    map[string][]providerVersion   // oldest first
 	labelChanges map[fleet.NodeID][]labelChange // oldest first; it has a key for each of hosts
@@ -119,6 +121,7 @@ func (h *History) Add(r *fleet.AuditRecord) error {
 	if err != nil {
 		return fmt.Errorf("audit line %d: %w", r.Seq, err)
 	}
+	at = h.correctTime(r, at)
 
 	switch r.Action {
 	case fleet.ActionStartAudit:
@@ -150,6 +153,22 @@ func (h *History) Add(r *fleet.AuditRecord) error {
 			WithHint("review a shorter period")
 	}
 	return nil
+}
+
+// correctTime returns the time of a reset for a line that was written while fleet time was ahead, and
+// otherwise at. Such a line's true time is unknown, which is a gap in a period that may include it.
+func (h *History) correctTime(r *fleet.AuditRecord, at int64) int64 {
+	reset := h.store.TimeResets().LineTime(r.Seq, time.Unix(0, at)).UnixNano()
+	if reset == at {
+		h.lastTrueTime = at
+		return at
+	}
+
+	if h.lastTrueTime < reset && h.period.from <= reset && h.lastTrueTime < h.period.to {
+		h.addGap("fleet time was ahead until %s, so the times of earlier changes are unknown, from line %d of the audit trail", formatTime(reset), r.Seq)
+	}
+	h.lastTrueTime = reset
+	return reset + int64(time.Millisecond) - 1 // as in parseLineTime
 }
 
 // parseLineTime returns the end of a line's millisecond. The state has exact times, and a lease must not

@@ -61,6 +61,11 @@ func (h *History) keep(keyID string, l *pastLease) {
 	}
 }
 
+// endOf returns the end of the lease that a line has issued: until, or an earlier reset of fleet time.
+func (h *History) endOf(r *fleet.AuditRecord, until time.Time) int64 {
+	return h.store.TimeResets().LineTime(r.Seq, until).UnixNano()
+}
+
 func (h *History) addLogin(r *fleet.AuditRecord, at int64) error {
 	until, err := time.Parse(fleet.AuditTimeLayout, r.Detail["Until"])
 	if err != nil {
@@ -75,7 +80,7 @@ func (h *History) addLogin(r *fleet.AuditRecord, at int64) error {
 		Roles:   roles,
 		Stamp:   at,
 		Created: at,
-		Until:   until.UnixNano(),
+		Until:   h.endOf(r, until),
 		Parent:  r.Parent,
 		Login:   &fleet.Login{Provider: r.Detail["Provider"], Issuer: r.Detail["Issuer"], Subject: r.Detail["Subject"], User: r.Detail["User"]},
 	}
@@ -102,7 +107,7 @@ func (h *History) addLease(r *fleet.AuditRecord, at int64) error {
 		Roles:     req.Roles,
 		Stamp:     at,
 		Created:   at,
-		Until:     req.Until * int64(time.Second),
+		Until:     h.endOf(r, time.Unix(req.Until, 0)),
 		Parent:    r.Operator,
 		ParentKey: h.operatorKey(r.Operator, at),
 		Execution: r.Detail["Execution"],

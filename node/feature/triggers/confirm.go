@@ -35,6 +35,9 @@ func (t *Triggers) confirm(ctx context.Context, v state.View, e *events.Event) e
 	if t.host.Stamp().Sub(timeOf(r)) > maxAge {
 		return errPermanent("it is older than %s", maxAge)
 	}
+	if r.Seq <= v.TimeResets().Line() { // its date may be in the future, so that it never seems old
+		return errPermanent("it precedes a reset of fleet time")
+	}
 	if isNote := r.Voter != ""; isNote {
 		return t.confirmNote(ctx, v, e)
 	}

@@ -109,7 +109,7 @@ func (t *Triggers) confirmFirstReport(
 	trail := t.host.Trail()
 
 	// Search only the lines that this voter derived from the log itself.
-	first := max(trail.Seek(from), trail.DerivedFrom(head.Seq))
+	first := max(trail.Seek(from), trail.DerivedFrom(head.Seq), v.TimeResets().Line()+1)
 	isHost := func(h fleet.AuditHost) bool { return h.ID == host }
 
 	return t.search(ctx, head, first, r.Seq-1, string(host), func(earlier *fleet.AuditRecord) error {

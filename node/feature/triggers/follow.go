@@ -115,7 +115,7 @@ func (f *follower) retryWaiting(ctx context.Context) {
 func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	head := store.Audit()
 	oldest := f.oldestUsableTime(store)
-	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
+	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq), store.TimeResets().Line()+1)
 
 	// Each line gets one attempt. ReadConfirmed fails only when ctx ends: it omits the lines that
 	// it cannot read, and lastLabelChanges reports the gap.
