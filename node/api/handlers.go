@@ -45,7 +45,6 @@ func (s *Server) newHandlers() *handlers {
 	h := new(handlers)
 	h.access = &accessapi.Handlers{
 		Control:   cfg.Control,
-		Now:       cfg.Now,
 		FleetTime: cfg.FleetTime,
 		Cluster:   cluster,
 	}
@@ -84,10 +83,11 @@ func (s *Server) newHandlers() *handlers {
 		Logger:    cfg.Logger,
 	}
 	h.coverage = &coverageapi.Handlers{
-		Control: cfg.Control,
-		Now:     cfg.Now,
-		Cluster: cluster,
-		Drained: h.associations.DrainedHosts,
+		Control:   cfg.Control,
+		Now:       cfg.Now,
+		FleetTime: cfg.FleetTime,
+		Cluster:   cluster,
+		Drained:   h.associations.DrainedHosts,
 	}
 	h.definitions = &definitionapi.Handlers{
 		Files:     cfg.Files,

@@ -46,7 +46,7 @@ func (s *Server) keyHolder(store *state.Store, name fleet.OperatorName, key flee
 	if err != nil {
 		return nil, err
 	}
-	if o.Over(s.cfg.Now().UnixNano()) && approvedLease(store, key) != nil {
+	if o.Over(s.cfg.FleetTime().UnixNano()) && approvedLease(store, key) != nil {
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry())
 	}
 	return o, nil
@@ -85,7 +85,7 @@ func (s *Server) principal(store *state.Store, c apicall.Caller) (*fleet.Operato
 		}
 		return nil, keyGoneError(c.Operator)
 	}
-	if !o.Over(s.cfg.Now().UnixNano()) {
+	if !o.Over(s.cfg.FleetTime().UnixNano()) {
 		return o, nil
 	}
 

@@ -93,6 +93,8 @@ func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error
 		Quorum:  s.voterAddresses(store),
 		AskFrom: s.cfg.AskFrom,
 		Limited: who.Limited,
+
+		TimeReset: store.TimeResets().Epoch(),
 	}
 	if t := store.Trust(); t != nil {
 		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
@@ -140,6 +142,11 @@ func (s *Server) verifyProof(ctx context.Context, p *identity.SignedProof, bindi
 		return nil, nil, clockError(p.NotAfter, now)
 	}
 	if err != nil {
+		return nil, nil, err
+	}
+
+	// The client signs its connection by its own clock, but permissions end by fleet time.
+	if err := statewriter.CheckUnexpired(operator, s.cfg.FleetTime()); err != nil {
 		return nil, nil, err
 	}
 	return store, operator, nil

@@ -31,7 +31,7 @@ func (s *Server) closeRevoked(ctx context.Context) {
 		roles := store.WatchRoles()
 		abandoned := store.Abandoned()
 		providers := store.WatchDefinitions()
-		now := s.cfg.Now().UnixNano()
+		now := s.cfg.FleetTime().UnixNano()
 
 		var ended []*authConn
 		for _, c := range s.connections() {

@@ -17,7 +17,6 @@ type Control interface {
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
 	Control   Control
-	Now       func() time.Time
 	FleetTime func() time.Time
 	Cluster   *clusterview.Source
 }

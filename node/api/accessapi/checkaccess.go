@@ -100,7 +100,7 @@ func (h *Handlers) allowedByOtherKey(sc *scope.Scope, store *state.Store, o *fle
 
 // principalToCheck returns the operator or lease that a request asks about.
 func (h *Handlers) principalToCheck(sc *scope.Scope, name string) (*fleet.Operator, error) {
-	o, err := sc.Overseen(name, h.Now().UnixNano())
+	o, err := sc.Overseen(name, h.FleetTime().UnixNano())
 	if err != nil && !sc.All && name == "me" {
 		// Clients first try "me" as an operator's name, and ask about the caller if it is not found.
 		// A denial would add a needless record to the audit trail.
@@ -157,7 +157,7 @@ func (h *Handlers) decide(o *fleet.Operator, r policy.Request) *fleet.CheckAcces
 	isLogin := o.Login != nil
 	temporary := isLease || o.Until != 0
 	switch {
-	case o.Over(h.Now().UnixNano()):
+	case o.Over(h.FleetTime().UnixNano()):
 		return &fleet.CheckAccessResult{Reason: "the permissions of " + string(o.Name) + " have expired"}
 	case isLease && policy.DeniedToLeases(r.Operation, isLogin):
 		return &fleet.CheckAccessResult{Reason: "a lease cannot change operators, roles or other leases"}
@@ -241,7 +241,7 @@ func (h *Handlers) otherKeys(sc *scope.Scope, store *state.Store, o *fleet.Opera
 		}
 
 		holder, err := store.Principal(l.Name, l.Key.ID())
-		if err == nil && !holder.Over(h.Now().UnixNano()) {
+		if err == nil && !holder.Over(h.FleetTime().UnixNano()) {
 			all = append(all, holder)
 		}
 	}

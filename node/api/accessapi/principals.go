@@ -71,7 +71,7 @@ func (h *Handlers) DescribeLeases(_ context.Context, c *apicall.Call, store *sta
 		return nil, err
 	}
 
-	now := h.Now().UnixNano()
+	now := h.FleetTime().UnixNano()
 	var kept []*state.Lease
 	for _, l := range store.Leases() {
 		if !paging.MatchesFilter(req.Name, string(l.Name)) || !paging.MatchesFilter(req.Parent, string(l.Parent)) {

@@ -135,7 +135,7 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	return newProof(ctx, c.credential(c.currentLink()), operation, fleet.Sum(body), now)
+	return c.newProof(ctx, c.credential(c.currentLink()), operation, fleet.Sum(body), now)
 }
 
 // sendOnce makes a single attempt, and returns the body of the response.

@@ -145,6 +145,8 @@ type Client struct {
 
 	prefetched atomic.Pointer[prefetched] // the response to Options.Prefetch
 
+	timeReset atomic.Uint32 // as in the last Welcome
+
 	mu        sync.Mutex // guards the fields below
 	addresses []string   // most recently successful first
 	node      fleet.NodeID

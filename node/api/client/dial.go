@@ -175,6 +175,7 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 // recordWelcome stores what a voter has reported about itself and the operator.
 func (c *Client) recordWelcome(voter fleet.NodeID, welcome *Welcome) {
 	c.recordTime(voter, welcome.Time)
+	c.timeReset.Store(welcome.TimeReset)
 	c.recordBinary(voter, welcome.Binary)
 
 	c.mu.Lock()

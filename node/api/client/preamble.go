@@ -55,6 +55,9 @@ type Welcome struct {
 
 	// Binary is what the host runs, and serves to join scripts. It is nil before 0.5.0.
 	Binary *Binary `msgpack:"b,omitempty"`
+
+	// TimeReset is the epoch of the last reset of fleet time, or 0; see identity.NonceAfterReset.
+	TimeReset uint32 `msgpack:"tr,omitempty"`
 }
 
 // Binding returns the channel binding of a TLS connection. Both ends compute it and no third
@@ -74,7 +77,7 @@ func (c *Client) connectProof(ctx context.Context, conn *transport.Conn) ([]byte
 		return nil, err
 	}
 	ctx = context.WithValue(ctx, requestIDKey{}, nil) // a request's ID does not apply to its connection
-	return newProof(ctx, c.credential(c.link.Load()), identity.OperationConnect, binding, c.opts.Now())
+	return c.newProof(ctx, c.credential(c.link.Load()), identity.OperationConnect, binding, c.opts.Now())
 }
 
 // greet authenticates the operator and reads the host's Welcome. It returns a rejection as an error.
@@ -168,14 +171,14 @@ func readResponse(conn *transport.Conn, req *http.Request) (status int, body []b
 }
 
 // newProof signs an operation on a body with the operator's key and a new nonce.
-func newProof(ctx context.Context, cred identity.Credential, operation string, body fleet.Digest, now time.Time) ([]byte, error) {
+func (c *Client) newProof(ctx context.Context, cred identity.Credential, operation string, body fleet.Digest, now time.Time) ([]byte, error) {
 	return identity.SignProofContext(ctx, cred.Key, identity.Proof{
 		Fleet:     cred.Fleet,
 		Operator:  cred.Operator,
 		Key:       cred.Key.Public().ID(),
 		Operation: operation,
 		Body:      body,
-		Nonce:     nonceFor(ctx, operation),
+		Nonce:     identity.NonceAfterReset(nonceFor(ctx, operation), c.timeReset.Load()),
 		NotAfter:  now.Add(ProofValid).UnixNano(),
 	})
 }

@@ -72,6 +72,19 @@ func (c *Client) FleetTime(ctx context.Context) (time.Time, error) {
 		WithHint("compare the clocks (date -u); if they are correct, run the command on a host in the fleet, or on a machine that can reach two voters")
 }
 
+// TimeForExpiry returns the time from which a lifetime counts. Unlike FleetTime, it includes a small
+// offset, which would otherwise use up a short lifetime. One voter can add at most minutes that way.
+func (c *Client) TimeForExpiry(ctx context.Context) (time.Time, error) {
+	c.mu.Lock()
+	offset := c.ahead[c.node]
+	c.mu.Unlock()
+
+	if offset <= ProofValid/2 {
+		return c.opts.Now().Add(max(offset, 0)), nil
+	}
+	return c.FleetTime(ctx)
+}
+
 // greetAll connects to every known address, to record the time and binary of each voter that responds.
 func (c *Client) greetAll(ctx context.Context) {
 	c.mu.Lock()

@@ -50,7 +50,7 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if w.Type.Name == coverage.Login || !c.Scope.SeesWork(w, h.Now().UnixNano()) {
+		if w.Type.Name == coverage.Login || !c.Scope.SeesWork(w, h.FleetTime().UnixNano()) {
 			continue
 		}
 
@@ -116,7 +116,7 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 	consequences = append(consequences, revocationEffects(c.Scope, before, after, req.Changes, in.Stamp)...)
 	return &fleet.PreviewChangesResult{
 		Consequences: consequences,
-		Broken:       append(brokenWork(c.Scope, proposed, h.Now().UnixNano()), emptiedLists(consequences)...),
+		Broken:       append(brokenWork(c.Scope, proposed, h.FleetTime().UnixNano()), emptiedLists(consequences)...),
 		InUse:        removedInUse(c.Scope, before, after),
 	}, nil
 }
@@ -128,7 +128,7 @@ func (h *Handlers) visibleConsequences(ctx context.Context, sc *scope.Scope,
 	consequences := []fleet.Consequence{}
 	listed := map[fleet.Consequence]bool{} // hidden work of one type yields identical consequences
 	err := coverage.Compare(ctx, current, proposed, sc.Sees, func(w *coverage.Work, one fleet.Consequence) {
-		if !sc.SeesWork(w, h.Now().UnixNano()) {
+		if !sc.SeesWork(w, h.FleetTime().UnixNano()) {
 			if one.Effect == fleet.EffectWarns {
 				return
 			}

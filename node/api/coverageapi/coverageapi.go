@@ -21,8 +21,9 @@ type Control interface {
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control Control
-	Now     func() time.Time
-	Cluster *clusterview.Source
-	Drained func(ctx context.Context, sc *scope.Scope, association string) ([]*fleet.Node, error)
+	Control   Control
+	Now       func() time.Time // for silences
+	FleetTime func() time.Time // for permissions
+	Cluster   *clusterview.Source
+	Drained   func(ctx context.Context, sc *scope.Scope, association string) ([]*fleet.Node, error)
 }

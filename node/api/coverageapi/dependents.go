@@ -51,7 +51,7 @@ func (h *Handlers) DescribeDependents(_ context.Context, c *apicall.Call, store 
 	if req.Stopped {
 		return &fleet.DescribeDependentsResult{Dependents: h.stoppedDependents(c.Scope, store, req)}, nil
 	}
-	o, err := c.Scope.Overseen(req.Name, h.Now().UnixNano())
+	o, err := c.Scope.Overseen(req.Name, h.FleetTime().UnixNano())
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (h *Handlers) DescribeDependents(_ context.Context, c *apicall.Call, store 
 		scope:    c.Scope,
 		store:    store,
 		operator: o,
-		now:      h.Now().UnixNano(),
+		now:      h.FleetTime().UnixNano(),
 		found:    []fleet.Dependent{},
 	}
 	list.addDefinitions()
@@ -201,7 +201,7 @@ func (h *Handlers) countOtherApprovers(store *state.Store, approvers *fleet.Appr
 		if other.Name == o.Name || other.Service() {
 			continue
 		}
-		expired := other.Over(h.Now().UnixNano())
+		expired := other.Over(h.FleetTime().UnixNano())
 		if !expired && policy.IsApprover(approvers, other) {
 			count++
 		}

@@ -26,7 +26,7 @@ func (h *Handlers) stoppedDependents(sc *scope.Scope, store *state.Store, req *f
 		scope: sc,
 		store: store,
 		req:   req,
-		now:   h.Now().UnixNano(),
+		now:   h.FleetTime().UnixNano(),
 		found: []fleet.Dependent{},
 	}
 	list.addGrants()

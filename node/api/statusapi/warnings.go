@@ -96,7 +96,7 @@ func (h *Handlers) standingWarnings(ctx context.Context, sc *scope.Scope) (all [
 	counts := map[string]int{} // warnings that are not silenced, by code
 	for _, work := range survey.Work {
 		for _, w := range survey.Warnings(work, sc.Sees) {
-			if !sc.SeesWork(work, h.Now().UnixNano()) {
+			if !sc.SeesWork(work, h.Cluster.FleetTime().UnixNano()) {
 				break
 			}
 

@@ -30,6 +30,9 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 		if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
 			return err
 		}
+		if err := store.TimeResets().CheckProof(&p.Proof, c.cfg.Now().UnixNano()); err != nil {
+			return err
+		}
 	}
 	return authz.Allowed(*operator, operation)
 }
@@ -60,8 +63,8 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	if err := p.Verify(key); err != nil {
 		return err
 	}
-	if operator.Over(now.UnixNano()) {
-		return errAccessExpired(operator)
+	if err := CheckUnexpired(operator, now); err != nil {
+		return err
 	}
 
 	switch {
@@ -88,8 +91,12 @@ func VerifyProof(p *identity.SignedProof, id fleet.ID, operator *fleet.Operator,
 	return nil
 }
 
-// errAccessExpired returns the error for an expired login, lease or operator.
-func errAccessExpired(operator *fleet.Operator) error {
+// CheckUnexpired returns an error if a login, lease or operator has expired at now.
+func CheckUnexpired(operator *fleet.Operator, now time.Time) error {
+	if !operator.Over(now.UnixNano()) {
+		return nil
+	}
+
 	err := fleet.Errorf(fleet.Unauthenticated, "%s", operator.Expiry())
 	switch {
 	case operator.Login != nil:
