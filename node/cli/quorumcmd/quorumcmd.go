@@ -5,8 +5,8 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Compromised, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys flagdef.Bool
-	Withdraw, WithFiles, WithoutSecrets                                              flagdef.Bool
+	Compromised, Force, Here, Passphrase, PauseAutomation, ResetTime, Wait, WithAudit, WithKeys flagdef.Bool
+	Withdraw, WithFiles, WithoutSecrets                                                         flagdef.Bool
 
 	Keep flagdef.Int
 

@@ -40,6 +40,10 @@ Recovery is refused if enough voters respond to form a quorum, which would split
 fleet, if this host missed the last quorum change, or if its clock is implausible.
 --force overrides these checks.
 
+--reset-time also moves fleet time back to this host's clock, after the voters' clocks
+were ahead. Stop all voters first. It ends leases, logins and join tokens, and no
+expired permission works again. --dry-run lists what changes.
+
 Example:
   systemctl stop fleet
   fleet quorum recover --root-key /media/usb/acme.key --dry-run
@@ -52,7 +56,9 @@ If the root key has a passphrase, you are prompted for it, or it is read from th
 file named by FLEET_ROOT_PASSPHRASE_FILE.
 
 Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
-		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
+		Flags: cmdenv.Flags(
+			[]cli.Flag{opt.ResetTime.Define("also move fleet time back to this host's clock")},
+			recoveryFlags("recover even if other voters are reachable or this host is behind")),
 	}, cmdenv.NoArgs, cmdenv.WithFormatCheck(quorumRecover))
 }
 
@@ -161,10 +167,14 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 		By:             localAccount(env),
 		Force:          opt.Force.Get(c),
 		WithoutSecrets: opt.WithoutSecrets.Get(c),
+		ResetTime:      opt.ResetTime.Get(c),
 		Now:            env.Now,
 		Dial:           env.Dial,
 		Confirm: func(r *enrollment.Recoverable) error {
 			showRecoverable(env, r)
+			if r.TimeReset != nil {
+				showTimeReset(env, r.TimeReset)
+			}
 			return confirmRecovery(env, c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})

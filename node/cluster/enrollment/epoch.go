@@ -44,7 +44,8 @@ func checkClock(stamp int64, now time.Time) error {
 	lastChange := time.Unix(0, stamp)
 	if now.Before(lastChange.Add(-maxSkew)) {
 		return fleet.Errorf(fleet.Conflict, "this host's clock shows %s, but the last change was committed at %s",
-			utcText(now), utcText(lastChange)).WithHint(checkClockHint)
+			utcText(now), utcText(lastChange)).
+			WithHint(checkClockHint + ", which leaves fleet time ahead until fleet quorum recover --reset-time")
 	}
 	if now.After(lastChange.AddDate(maxIdleYears, 0, 0)) {
 		return fleet.Errorf(fleet.Conflict, "this host's clock shows %s, more than %d years after the last change at %s",

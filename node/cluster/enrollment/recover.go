@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -36,6 +38,9 @@ type RecoverOptions struct {
 
 	// WithoutSecrets continues although the root key cannot decrypt the secrets.
 	WithoutSecrets bool
+
+	// ResetTime also moves fleet time back to this host's clock.
+	ResetTime bool
 
 	By string // the local account running the recovery, for the audit trail
 
@@ -63,6 +68,8 @@ type Recoverable struct {
 
 	// Unproven describes what one voter could have added to the state.
 	Unproven []string `json:",omitempty"`
+
+	TimeReset *raftfsm.TimeResetEffects `json:",omitempty"` // set with RecoverOptions.ResetTime
 }
 
 // RecoverableVoter is another voter of a lost quorum.
@@ -115,7 +122,8 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	}
 	summary.Index = store.Index
 	summary.Written = store.Written
-	if err := o.Confirm(summary); err != nil {
+	signedReset, err := o.confirm(ctx, state, summary)
+	if err != nil {
 		return nil, err
 	}
 
@@ -152,24 +160,56 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		Secrets:  secretKey,
 		Recovery: &entry.Recovery{Pause: summary.AutomationPaused, Detail: map[string]string{"Account": o.By}},
 	}
-	if err := o.commitTrust(dir, info, store, change, next); err != nil {
+	if summary.TimeReset != nil {
+		describeTimeReset(change.Recovery.Detail, summary.TimeReset)
+	}
+	if err := o.commitTrust(dir, info, store, change, next, signedReset); err != nil {
 		return nil, err
 	}
 	return &Recovered{Recoverable: *summary, TrustVersion: next.Version}, nil
 }
 
+// confirm asks whether to continue. With ResetTime, it returns the signed reset.
+func (o *RecoverOptions) confirm(ctx context.Context, state *raftfsm.FSM, summary *Recoverable) (signedReset []byte, _ error) {
+	if !o.ResetTime {
+		return nil, o.Confirm(summary)
+	}
+
+	reset, err := o.planTimeReset(state, summary)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.Confirm(summary); err != nil {
+		return nil, err
+	}
+	return o.signTimeReset(ctx, state, reset)
+}
+
 // commitTrust commits change, which contains the trust.json next, to the log. It saves that file only
-// if the state machine accepts it.
-func (o *RecoverOptions) commitTrust(dir *Dir, info *Fleet, store *quorum.Recovery, change *entry.Trust, next *identity.Trust) error {
+// if the state machine accepts it. signedReset may be nil.
+func (o *RecoverOptions) commitTrust(dir *Dir, info *Fleet, store *quorum.Recovery, change *entry.Trust, next *identity.Trust,
+	signedReset []byte) error {
 	after := raftfsm.New(info.Fleet)
 	after.SetTrail(audit.Open(dir.File(audit.Dir))) // the recovery snapshot syncs the trail
-	if err := store.Run(after, change, o.Now()); err != nil {
+
+	var fsm raft.FSM = after
+	if signedReset != nil {
+		fsm = &resettingFSM{FSM: after, signed: signedReset, before: store.Index + 1}
+	}
+	if err := store.Run(fsm, change, o.Now()); err != nil {
 		return err
 	}
 	if !appliedTrust(after, next) {
 		return fmt.Errorf("recover: the log rejected trust.json version %d", next.Version)
 	}
-	return dir.SaveTrust(next)
+	if err := dir.SaveTrust(next); err != nil {
+		return err
+	}
+
+	if signedReset == nil {
+		return nil
+	}
+	return audit.RedateQueue(dir.File(audit.Dir), o.Now())
 }
 
 // planVoters returns the plan that makes self the only voter.

@@ -56,7 +56,8 @@ func (o *RecoverOptions) checkRecoverable(ctx context.Context, dir *Dir, info *F
 	trust := raiseToKeyFileVersion(elsewhere, o.File)
 	trust.Version = max(trust.Version, own.Version)
 
-	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
+	// A reset expects the clock to be behind the log, and has its own checks.
+	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force && !o.ResetTime {
 		return nil, nil, err
 	}
 	epoch, err := nextEpoch(trust.Epoch, o.Now())
@@ -207,7 +208,9 @@ func (o *RecoverOptions) refuseSplit(trust *identity.Trust, self fleet.NodeID, o
 	}
 	majority := len(trust.Voters)/2 + 1
 	runningWithSelf := len(running) + 1
-	if len(running) == 0 || runningWithSelf < majority {
+	// Any voter that runs on would keep telling hosts the old time.
+	harmless := runningWithSelf < majority && !o.ResetTime
+	if len(running) == 0 || harmless {
 		return nil
 	}
 
@@ -217,6 +220,10 @@ func (o *RecoverOptions) refuseSplit(trust *identity.Trust, self fleet.NodeID, o
 		return fleet.Errorf(fleet.Conflict, "the fleet still has reachable voters: %s (%d of %d)",
 			names, len(running), len(trust.Voters)).
 			WithHint("the voters may have changed since, so check fleet status; if they have no quorum, run fleet quorum recover on one of them; a restore could split the fleet in two (use --force to restore anyway)")
+	}
+	if o.ResetTime {
+		return fleet.Errorf(fleet.Conflict, "other voters are still running: %s", names).
+			WithHint("stop fleet on all voters first: systemctl stop fleet")
 	}
 	return fleet.Errorf(fleet.Conflict, "the fleet still has a quorum: this host and %s form a majority of the %d voters",
 		names, len(trust.Voters)).

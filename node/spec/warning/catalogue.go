@@ -253,9 +253,10 @@ var (
 	SupportUnknown = define("SupportUnknown", Problem, "The host's end-of-support dates cannot be read",
 		"cannot determine when support for the operating system ends: {cause}", "fix or remove /etc/fleet/support-end")
 	TimeAhead = define(fleet.WarnTimeAhead, Notice, "Fleet time is ahead of the clocks",
-		"fleet time is {duration} ahead of the clock of {host}: a voter's clock was once ahead, and fleet time never moves backward",
+		"fleet time is {duration} ahead of the clock of {host}, and does not catch up: "+
+			"new records are dated that far ahead, and permissions that end on a date expire that much early",
 		"if that host's clock is wrong, set it (chronyc makestep); "+
-			"otherwise no action is needed: commands still run, but timestamps of commands and activations are ahead by the same amount")
+			"otherwise stop fleet on all voters, and run on one: fleet quorum recover --reset-time --root-key FILE --dry-run")
 	TranscriptDropped = define("TranscriptDropped", Problem, "A session transcript is incomplete",
 		"the transcript of session {session} is incomplete (lines dropped: {count}): {cause}", "check the syslog daemon on this host")
 	TriggerRateLimited = define("TriggerRateLimited", Problem, "A runbook skipped events",
