@@ -4,6 +4,7 @@ package hoststatus
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"io/fs"
 	"os"
@@ -259,7 +260,28 @@ func (sr *Reporter) HostWarnings() []fleet.Warning {
 	if sr.cfg.Self.Gone() != nil {
 		return ws // voters reject a removed host, so connectivity warnings would mislead
 	}
+	if sr.clockPrecedesVoters() { // the voters and the network are not to blame
+		now := sr.cfg.Now().UTC().Format(time.RFC3339)
+		return append(ws, warning.ClockOff.With("this host's clock shows "+now+", when the voters' certificates were not valid yet, so it cannot connect to them"))
+	}
 	return append(ws, sr.connectivityWarnings()...)
+}
+
+// clockPrecedesVoters reports whether the clock is so far behind that this host rejects the voters, and
+// so cannot ask them for the time. It goes by the issuer of its own certificate, which the root key
+// certified together with a voter. Its own certificate could come from a clock that was ahead.
+func (sr *Reporter) clockPrecedesVoters() bool {
+	own := sr.cfg.Self.AgentCert()
+	now := sr.cfg.Now()
+	if own.Leaf == nil || !now.Before(own.Leaf.NotBefore) || len(own.Certificate) < 2 {
+		return false
+	}
+	if _, known := sr.cfg.WallClocks.Offset(); known {
+		return false
+	}
+
+	issuer, err := x509.ParseCertificate(own.Certificate[1])
+	return err == nil && now.Before(issuer.NotBefore)
 }
 
 // identityWarnings reports that this host was fenced, or shares its identity with another machine.

@@ -135,13 +135,16 @@ func (s *statusResult) adjustHostWarnings() {
 	if s.Fleet != nil { // only voters know the silences
 		s.Host.Warnings, _ = warning.Silences(s.Fleet.Silences).Split(s.Host.Warnings)
 	}
-	if !s.Host.QuorumReachable && !slices.ContainsFunc(s.Host.Warnings, explainsUnreachableQuorum) {
+	if !s.Host.QuorumReachable && !slices.ContainsFunc(s.Host.Warnings, s.explainsUnreachableQuorum) {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 }
 
 // explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.
-func explainsUnreachableQuorum(w fleet.Warning) bool {
+func (s *statusResult) explainsUnreachableQuorum(w fleet.Warning) bool {
+	if w.Code == warning.ClockOff.Code {
+		return s.Host.FleetTime == 0 // the clock is so wrong that the host cannot even ask for the time
+	}
 	return w.Code == warning.NoQuorum.Code || w.Code == warning.Removed.Code
 }
 
