@@ -297,7 +297,7 @@ type overviewCommands struct {
 }
 
 func overviewReadCommands(ctx context.Context, c *caller, _ none) (overviewCommands, error) {
-	failed, more, err := run.FailedSince(ctx, c.api, time.Now().Add(-24*time.Hour))
+	failed, more, err := run.FailedSince(ctx, c.api, c.api.Time().Add(-24*time.Hour))
 	if err != nil {
 		return overviewCommands{}, err
 	}

@@ -42,7 +42,7 @@ type patchRunList struct {
 }
 
 func listPatchRuns(ctx context.Context, c *caller, req struct{ Window string }) (patchRunList, error) {
-	since := fleet.InstantOf(time.Now().Add(-patchRunsKept).UnixNano())
+	since := fleet.InstantOf(c.api.Time().Add(-patchRunsKept).UnixNano())
 	all, err := patching.Runs(ctx, c.api, fleet.DescribePatchRunsRequest{Window: req.Window, Since: since})
 	return patchRunList{operator.Map(first(all, maxExecutions), patchRunRowOf), len(all)}, err
 }

@@ -120,6 +120,9 @@ func leaseCreate(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	if req.Until, err = cmdenv.ReadExpiryFlag(c, env, api); err != nil {
+		return err
+	}
 
 	var made *fleet.CreateLeaseResult
 	var credential []byte

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -61,12 +62,12 @@ func operatorLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
 	return env.Print(c, cmdenv.Result{Value: all, Names: names, Table: func(w io.Writer) {
-		writeOperators(env, w, list, opt.Former.Get(c))
+		writeOperators(w, env.FleetNow(api), list, opt.Former.Get(c))
 	}})
 }
 
 // writeOperators writes the table of operators. UNTIL and ROLES appear only if some operator has them.
-func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, former bool) {
+func writeOperators(w io.Writer, now time.Time, list []fleet.OperatorView, former bool) {
 	anyExpires := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
 	showRoles := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 })
 
@@ -88,7 +89,7 @@ func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, for
 		switch {
 		case former:
 			row = append(row, display.Date(o.Ended))
-		case o.Until != 0 && o.Until.Nanos() <= env.Now().UnixNano():
+		case o.Until != 0 && o.Until.Nanos() <= now.UnixNano():
 			row = append(row, "ended "+display.Date(o.Until))
 		case anyExpires:
 			row = append(row, display.Date(o.Until))
@@ -153,6 +154,11 @@ func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	if !removesExpiry {
+		if req.Until, err = cmdenv.ReadExpiryFlag(c, env, api); err != nil {
+			return err
+		}
+	}
 	made, revoked, err := access.Update(c.Context, api, req, removesExpiry)
 	if err != nil {
 		return err

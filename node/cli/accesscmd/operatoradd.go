@@ -160,6 +160,9 @@ func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
+		if req.Until, err = cmdenv.ReadExpiryFlag(c, env, api); err != nil {
+			return err
+		}
 		if err := addAndPrint(env, c, access.AsOperator(api), req); err != nil {
 			return err
 		}

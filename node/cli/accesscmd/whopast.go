@@ -19,7 +19,7 @@ import (
 
 // accessWhoPast is "access who" for a past period.
 func accessWhoPast(env *cmdenv.Env, c *cli.Context, selector targets.Selector) error {
-	period, err := reviewPeriod(env, c)
+	period, err := reviewPeriod(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -29,6 +29,10 @@ func accessWhoPast(env *cmdenv.Env, c *cli.Context, selector targets.Selector) e
 	}
 	defer end()
 
+	// An age counts from fleet time, which is known only now.
+	if period, err = reviewPeriod(c, env.FleetNow(api)); err != nil {
+		return err
+	}
 	req := fleet.ListPastAccessRequest{Period: period, Account: opt.Account.Get(c)}
 	req.Nodes, err = pastHosts(env, c, api, selector)
 	if err != nil {
@@ -51,17 +55,17 @@ func accessWhoPast(env *cmdenv.Env, c *cli.Context, selector targets.Selector) e
 	return nil
 }
 
-func reviewPeriod(env *cmdenv.Env, c *cli.Context) (fleet.AuditPeriod, error) {
+func reviewPeriod(c *cli.Context, now time.Time) (fleet.AuditPeriod, error) {
 	at, until := cmdenv.Opt.At, cmdenv.Opt.Until
 	switch {
 	case at.IsSet(c) && (opt.Since.IsSet(c) || until.IsSet(c)):
 		return fleet.AuditPeriod{}, cmdenv.Usagef("--at cannot be combined with --since or --until")
 	case at.IsSet(c):
-		return access.ParseAt(at.Get(c), env.Now())
+		return access.ParseAt(at.Get(c), now)
 	case opt.Since.Get(c) == "":
 		return fleet.AuditPeriod{}, cmdenv.Usagef("the period has no start").WithHint("use --since WHEN, or --at DATE for one day")
 	}
-	return audit.ParsePeriod(opt.Since.Get(c), until.Get(c), env.Now())
+	return audit.ParsePeriod(opt.Since.Get(c), until.Get(c), now)
 }
 
 // pastHosts returns the names or IDs of the hosts to review, or nil for all that ever existed.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -121,7 +122,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 }
 
 // commandFilters converts the flags of "command ls" to SSM filters.
-func commandFilters(env *cmdenv.Env, c *cli.Context) ([]ssm.CommandFilter, error) {
+func commandFilters(c *cli.Context, now time.Time) ([]ssm.CommandFilter, error) {
 	filter := run.Filter{
 		Status:   opt.Status.Get(c),
 		Operator: opt.Operator.Get(c),
@@ -129,7 +130,7 @@ func commandFilters(env *cmdenv.Env, c *cli.Context) ([]ssm.CommandFilter, error
 		Since:    opt.Since.Get(c),
 		Until:    cmdenv.Opt.Until.Get(c),
 	}
-	return filter.Parse(env.Now())
+	return filter.Parse(now)
 }
 
 func commandLs(env *cmdenv.Env, c *cli.Context) error {
@@ -137,7 +138,7 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 	if limit < 1 || limit > 10000 {
 		return cmdenv.Usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
-	filters, err := commandFilters(env, c)
+	filters, err := commandFilters(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -147,6 +148,11 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+
+	// An age counts from fleet time, which is known only now.
+	if filters, err = commandFilters(c, env.FleetNow(api)); err != nil {
+		return err
+	}
 
 	// Scripts get every row.
 	interactive := env.OutTTY && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable

@@ -2,6 +2,7 @@ package eventcmd
 
 import (
 	"github.com/urfave/cli/v2"
+	"time"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
@@ -120,12 +121,12 @@ func auditFilterFlags() []cli.Flag {
 	}
 }
 
-func auditPeriod(env *cmdenv.Env, c *cli.Context) (fleet.AuditPeriod, error) {
+func auditPeriod(c *cli.Context, now time.Time) (fleet.AuditPeriod, error) {
 	for _, flag := range flagdef.Names(opt.Since, cmdenv.Opt.Until) {
 		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
-			_, err := cmdenv.ParseWhen(flag, "", env.Now(), false)
+			_, err := cmdenv.ParseWhen(flag, "", now, false)
 			return fleet.AuditPeriod{}, err
 		}
 	}
-	return audit.ParsePeriod(opt.Since.Get(c), cmdenv.Opt.Until.Get(c), env.Now())
+	return audit.ParsePeriod(opt.Since.Get(c), cmdenv.Opt.Until.Get(c), now)
 }

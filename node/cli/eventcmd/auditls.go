@@ -44,7 +44,7 @@ func auditRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListAuditRequest, 
 		req.Limit = auditLimit
 	}
 
-	req.Period, err = auditPeriod(env, c)
+	req.Period, err = auditPeriod(c, env.Now())
 	return req, err
 }
 
@@ -58,6 +58,11 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer end()
+
+	// An age counts from fleet time, which is known only now.
+	if req.Period, err = auditPeriod(c, env.FleetNow(api)); err != nil {
+		return err
+	}
 
 	printer := newLinePrinter(env, c, api, req.Targets)
 	var people audit.People

@@ -24,7 +24,7 @@ func auditExport(env *cmdenv.Env, c *cli.Context) error {
 				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
 		}
 	}
-	period, err := auditPeriod(env, c)
+	period, err := auditPeriod(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -34,6 +34,11 @@ func auditExport(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer end()
+
+	// An age counts from fleet time, which is known only now.
+	if period, err = auditPeriod(c, env.FleetNow(api)); err != nil {
+		return err
+	}
 
 	var report *audit.Report
 	switch path := c.Args().First(); {

@@ -183,6 +183,10 @@ func eachEvent(env *cmdenv.Env, c *cli.Context, follow bool, each func(*fleet.Ev
 	}
 	defer api.Close()
 
+	// An age counts from fleet time, which is known only now.
+	if req.Since, req.Until, err = eventPeriod(c, env.FleetNow(api)); err != nil {
+		return 0, err
+	}
 	if opt.Host.IsSet(c) {
 		nodes, err := cmdenv.ResolveNodes(c, api, opt.Host.Get(c))
 		if err != nil {
@@ -220,12 +224,12 @@ func eachEvent(env *cmdenv.Env, c *cli.Context, follow bool, each func(*fleet.Ev
 }
 
 // eventTime reads --since or --until. It returns 0 if the flag is not set.
-func eventTime(env *cmdenv.Env, c *cli.Context, flag string) (fleet.Instant, error) {
+func eventTime(c *cli.Context, flag string, now time.Time) (fleet.Instant, error) {
 	if !c.IsSet(flag) {
 		return 0, nil
 	}
 	endOfDay := flag == "until" // --until DATE includes that day
-	t, err := cmdenv.ParseWhen(flag, c.String(flag), env.Now(), endOfDay)
+	t, err := cmdenv.ParseWhen(flag, c.String(flag), now, endOfDay)
 	if err != nil {
 		return 0, err
 	}
@@ -239,22 +243,30 @@ func eventTime(env *cmdenv.Env, c *cli.Context, flag string) (fleet.Instant, err
 	return fleet.Instant(min(max(seconds, earliest), latest)), nil
 }
 
+// eventPeriod reads --since and --until.
+func eventPeriod(c *cli.Context, now time.Time) (since, until fleet.Instant, err error) {
+	since, err = eventTime(c, opt.Since.Name, now)
+	if err != nil {
+		return 0, 0, err
+	}
+	until, err = eventTime(c, cmdenv.Opt.Until.Name, now)
+	if err != nil {
+		return 0, 0, err
+	}
+	if until != 0 && until <= since {
+		return 0, 0, cmdenv.Usagef("--until must be later than --since")
+	}
+	return since, until, nil
+}
+
 // eventRequest reads and checks the flags that need no connection.
 func eventRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListEventsRequest, err error) {
 	if opt.Limit.Get(c) < 0 {
 		return req, cmdenv.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
 	}
 
-	req.Since, err = eventTime(env, c, opt.Since.Name)
-	if err != nil {
+	if req.Since, req.Until, err = eventPeriod(c, env.Now()); err != nil {
 		return req, err
-	}
-	req.Until, err = eventTime(env, c, cmdenv.Opt.Until.Name)
-	if err != nil {
-		return req, err
-	}
-	if req.Until != 0 && req.Until <= req.Since {
-		return req, cmdenv.Usagef("--until must be later than --since")
 	}
 
 	filter := &fleet.Notification{On: opt.On.Get(c)}

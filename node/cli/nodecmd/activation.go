@@ -213,7 +213,7 @@ func activationLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
 	t := display.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
-		t.Add(a.ActivationId, usedText(a), expiry(env, a), a.Operator, a.DefaultInstanceName,
+		t.Add(a.ActivationId, usedText(a), expiry(env.FleetNow(api), a), a.Operator, a.DefaultInstanceName,
 			display.LabelText(labelsOf(a.Tags)), cmdenv.FirstOf(a.ReplacesName, a.Replaces), a.Description)
 	}
 	return env.Print(c, cmdenv.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
@@ -237,8 +237,14 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	api, err := env.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
 	var page ssm.DescribeActivationsResult
-	err = cmdenv.CallOnce(env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
+	err = ops.DescribeActivations.Call(c.Context, api, ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
 	}, &page)
 	if err != nil {
@@ -260,7 +266,7 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 			"used", usedText(a),
 			"created", display.Date(fleet.Instant(a.CreatedDate)),
 			"by", a.Operator,
-			"expires", display.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env, a),
+			"expires", display.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env.FleetNow(api), a),
 			"ends with", a.EndsWith,
 			"problem", a.Problem,
 			"name", a.DefaultInstanceName,
@@ -272,14 +278,14 @@ func activationShow(env *cmdenv.Env, c *cli.Context) error {
 
 // expiry formats the time until an activation expires. The server's Expired flag overrides the
 // local clock.
-func expiry(env *cmdenv.Env, a ssm.Activation) string {
+func expiry(now time.Time, a ssm.Activation) string {
 	if a.Problem != "" {
 		return "stopped"
 	}
 	if a.Expired {
 		return "expired"
 	}
-	return display.Until(env.Now(), fleet.Instant(a.ExpirationDate))
+	return display.Until(now, fleet.Instant(a.ExpirationDate))
 }
 
 // revokedActivations is the JSON output of "activation rm".

@@ -58,20 +58,20 @@ func patchRunArgument(c *cli.Context) (string, error) {
 }
 
 // readReportStart reads --since, and prints a note if results that old are no longer kept.
-func readReportStart(env *cmdenv.Env, c *cli.Context) (fleet.Instant, error) {
+func readReportStart(env *cmdenv.Env, c *cli.Context, now time.Time) (fleet.Instant, error) {
 	const endOfDay = false // a date means the start of that day
-	since, err := cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), endOfDay)
+	since, err := cmdenv.ParseWhen("since", opt.Since.Get(c), now.UTC(), endOfDay)
 	if err != nil {
 		return 0, err
 	}
 
 	const noteAfter = 31 * 24 * time.Hour // a day more than is kept, so that "--since 30d" gets no note
-	if env.Now().Sub(since) > noteAfter {
+	if now.Sub(since) > noteAfter {
 		env.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
 	}
 
 	// In the request, 0 would mean that --since is not set. A far date does not fit in nanoseconds.
-	earliest, latest := time.Unix(1, 0), env.Now().AddDate(1, 0, 0)
+	earliest, latest := time.Unix(1, 0), now.AddDate(1, 0, 0)
 	switch {
 	case since.Before(earliest):
 		since = earliest
@@ -102,7 +102,7 @@ func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return cmdenv.Usagef("RUN cannot be used with --since or --window")
 	}
 	if opt.Since.IsSet(c) {
-		req.Since, err = readReportStart(env, c)
+		req.Since, err = readReportStart(env, c, env.FleetNow(api))
 		if err != nil {
 			return err
 		}

@@ -182,7 +182,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 
 	// Warn if the caller's access may expire before the rollout ends.
 	const noRunbook = ""
-	env.WarningLines(access.Outlives(c.Context, p.api, noRunbook, env.Now()))
+	env.WarningLines(access.Outlives(c.Context, p.api, noRunbook, env.FleetNow(p.api)))
 	if err := env.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", display.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), env.Now())
+	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), env.FleetNow(api))
 	env.Notes(notes)
 	if err != nil {
 		return err

@@ -201,7 +201,7 @@ func explainRejectedHostID(env *cmdenv.Env, input fleet.RunbookInput, startErr e
 // warnIfOutlived warns if a run needs the caller's permissions, and may take longer than they last.
 func warnIfOutlived(env *cmdenv.Env, c *cli.Context, api *client.Client, reference string) {
 	name, version := fleet.CutSelector(reference)
-	warnings := access.Outlives(c.Context, api, name, env.Now())
+	warnings := access.Outlives(c.Context, api, name, env.FleetNow(api))
 	if len(warnings) == 0 {
 		return
 	}

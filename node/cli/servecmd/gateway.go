@@ -210,6 +210,9 @@ func gatewayKeyCreate(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+	if req.Until, err = cmdenv.ReadExpiryFlag(c, env, api); err != nil {
+		return err
+	}
 	key, err := dir.Create(c.Context, api, req, string(owner))
 	if err != nil {
 		return err

@@ -124,12 +124,11 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 		Until:     cmdenv.Opt.Until.Get(c),
 		Emergency: opt.Emergency.Get(c),
 	}
-	q, filters, err := filter.Query(env.Now())
-	if err != nil {
+	if _, _, err := filter.Query(env.Now()); err != nil { // report a usage error without connecting
 		return err
 	}
 	if opt.Search.IsSet(c) {
-		return sessionSearch(env, c, q, filters)
+		return sessionSearch(env, c, filter)
 	}
 	if cmdenv.Opt.Identity.IsSet(c) {
 		return cmdenv.Usagef("--identity requires --search")
@@ -140,6 +139,11 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+
+	q, filters, err := filter.Query(env.FleetNow(api))
+	if err != nil {
+		return err
+	}
 	all, err := sessionReader(env, api).List(c.Context, q, filters, opt.Limit.Get(c))
 	if err != nil {
 		return err

@@ -16,7 +16,6 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/transcript"
-	"fleet/node/ssm"
 )
 
 // maxSearchedSessions limits the sessions whose recordings "session ls --search" reads.
@@ -82,7 +81,7 @@ func warnOfMissingPart(env *cmdenv.Env, c *cli.Context, reader sessions.Reader, 
 }
 
 // sessionSearch lists the sessions whose recordings contain --search.
-func sessionSearch(env *cmdenv.Env, c *cli.Context, q fleet.ListSessionSummariesRequest, filters []ssm.CommandFilter) error {
+func sessionSearch(env *cmdenv.Env, c *cli.Context, filter sessions.Filter) error {
 	if err := transcript.CheckSearch(opt.Search.Get(c)); err != nil {
 		return err
 	}
@@ -96,6 +95,11 @@ func sessionSearch(env *cmdenv.Env, c *cli.Context, q fleet.ListSessionSummaries
 		return err
 	}
 	defer api.Close()
+
+	q, filters, err := filter.Query(env.FleetNow(api))
+	if err != nil {
+		return err
+	}
 
 	// Sessions that are missing from the list may contain the text.
 	listIsComplete := true

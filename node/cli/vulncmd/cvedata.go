@@ -155,7 +155,7 @@ func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	until, err := cmdenv.ReadUntilFlag(c, env.Now())
+	until, err := cmdenv.ReadExpiryFlag(c, env, api)
 	if err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func riskLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", stored[i].Name, err)
 		}
-		r := risk{CVE: stored[i].Name, Acceptance: a, Expired: !env.Now().Before(a.End()), By: stored[i].Operator}
+		r := risk{CVE: stored[i].Name, Acceptance: a, Expired: !env.FleetNow(api).Before(a.End()), By: stored[i].Operator}
 		all = append(all, r)
 
 		until := a.Until

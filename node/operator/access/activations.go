@@ -74,7 +74,7 @@ func Activations(ctx context.Context, api *client.Client) ([]ssm.Activation, err
 // CreateActivation creates an activation and its join token. Only the public half
 // of the token's key is sent to the fleet.
 func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptions) (*Activation, error) {
-	now, err := api.FleetTime(ctx)
+	now, err := api.TimeForExpiry(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -80,6 +80,12 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 		return nil, err
 	}
 
+	// The voters verify the appointment by fleet time, which can be ahead of this host's clock.
+	var ahead time.Duration
+	if status.FleetTime > 0 {
+		ahead = max(time.Unix(0, status.FleetTime.Nanos()).Sub(now()), 0)
+	}
+
 	file, root, err := open()
 	if err != nil {
 		return nil, err
@@ -100,7 +106,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}
 
 	add := func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		appointment, err := signAppointment(ctx, root, id, req, now)
+		appointment, err := signAppointment(ctx, root, id, req, now().Add(ahead))
 		if err != nil {
 			return nil, err
 		}
@@ -111,7 +117,7 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 
 // signAppointment authorizes a new operator with the root key.
 func signAppointment(ctx context.Context, root identity.PrivateKey, id fleet.ID, req fleet.PutOperatorRequest,
-	now func() time.Time) (*fleet.AppointOperatorRequest, error) {
+	now time.Time) (*fleet.AppointOperatorRequest, error) {
 	if hasPutOptions(req) { // the root key signs a CreateOperatorRequest
 		return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
 	}
@@ -125,7 +131,7 @@ func signAppointment(ctx context.Context, root identity.PrivateKey, id fleet.ID,
 		Operator:  fleet.OperatorName(req.Name),
 		Operation: "AppointOperator",
 		Body:      fleet.Sum(body),
-		NotAfter:  now().Add(client.ProofValid).UnixNano(),
+		NotAfter:  now.Add(client.ProofValid).UnixNano(),
 	}
 	if _, err := rand.Read(proof.Nonce[:]); err != nil {
 		return nil, fmt.Errorf("generate a nonce: %w", err)

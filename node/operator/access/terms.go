@@ -51,7 +51,7 @@ func uncappedHolderWarnings(ctx context.Context, api *client.Client, role *Role,
 		}
 
 		neverExpires := o.Until == 0
-		timeLeft := time.Until(time.Unix(0, o.Until.Nanos()))
+		timeLeft := time.Unix(0, o.Until.Nanos()).Sub(api.Time())
 		if neverExpires || timeLeft > policy.MaxDuration(role.RoleTerms) {
 			warnings = append(warnings, fleet.Warning{
 				Message: fmt.Sprintf("role %s limits leases and logins to %s, but not the key of operator %s",
