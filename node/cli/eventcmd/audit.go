@@ -1,8 +1,9 @@
 package eventcmd
 
 import (
-	"github.com/urfave/cli/v2"
 	"time"
+
+	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"

@@ -1,4 +1,4 @@
-package node
+package consensus
 
 import (
 	"crypto/rand"
@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
+	"fleet/node/sim"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
@@ -29,43 +30,43 @@ type usedLease struct {
 }
 
 // issueLease creates a lease that lasts for an hour from now.
-func issueLease(b *simulation, name string, now time.Time) *usedLease {
-	b.t.Helper()
+func issueLease(f *sim.Fleet, name string, now time.Time) *usedLease {
+	f.T.Helper()
 	key, err := identity.GenerateKey()
-	testcheck.NoError(b.t, err)
+	testcheck.NoError(f.T, err)
 	public := key.Public()
 	body, err := json.Marshal(fleet.CreateLeaseRequest{Name: name, PublicKey: public[:], Roles: []string{"viewer"}, Until: now.Add(time.Hour).Unix()})
-	testcheck.NoError(b.t, err)
+	testcheck.NoError(f.T, err)
 
 	proof := identity.Proof{
-		Fleet: b.cred.Fleet, Operator: b.cred.Operator, Operation: "CreateLease", Body: fleet.Sum(body),
+		Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Operation: "CreateLease", Body: fleet.Sum(body),
 		NotAfter: now.Add(9 * time.Minute).UnixNano(),
 	}
 	rand.Read(proof.Nonce[:])
-	l := &usedLease{cred: b.cred, request: entry.Authority{Request: body, Proof: identity.SignProof(b.cred.Key, proof)}, signedAt: now}
+	l := &usedLease{cred: f.Credential, request: entry.Authority{Request: body, Proof: identity.SignProof(f.Credential.Key, proof)}, signedAt: now}
 	l.cred.Operator, l.cred.Key = fleet.OperatorName(name), key
 
-	testcheck.NoError(b.t, l.propose(b))
-	testcheck.NoError(b.t, l.connect(b))
+	testcheck.NoError(f.T, l.propose(f))
+	testcheck.NoError(f.T, l.connect(f))
 	return l
 }
 
 // propose appends the request to the log, without the checks of an honest leader.
-func (l *usedLease) propose(b *simulation) error {
-	leader := b.nodes[b.awaitLeader("")].voter.Load()
+func (l *usedLease) propose(f *sim.Fleet) error {
+	leader := f.Nodes[f.AwaitLeader()].Voter()
 	request := l.request
 	request.Stamp = leader.Stamp().UnixNano()
-	answer, err := leader.Propose(b.t.Context(), &entry.CreateLease{Authority: request})
+	answer, err := leader.Propose(f.T.Context(), &entry.CreateLease{Authority: request})
 	if err != nil {
 		return err
 	}
 	return answer.Err
 }
 
-func (l *usedLease) connect(b *simulation) error {
+func (l *usedLease) connect(f *sim.Fleet) error {
 	cred := l.cred
-	cred.Addresses = b.cred.Addresses
-	c, err := client.Open(b.t.Context(), cred, client.Options{Dial: b.host.DialContext, Now: b.clock(operators)})
+	cred.Addresses = f.Credential.Addresses
+	c, err := client.Open(f.T.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)})
 	if err == nil {
 		c.Close()
 	}
@@ -74,22 +75,22 @@ func (l *usedLease) connect(b *simulation) error {
 
 // wantDead checks that the lease cannot connect, and that its request cannot be replayed although it is
 // within its lifetime.
-func (l *usedLease) wantDead(b *simulation, when string) {
-	b.t.Helper()
-	if age := b.clock(operators)().Sub(l.signedAt); age < 0 || age > 9*time.Minute {
-		b.t.Fatalf("%s: the request of %s is %s old, so a rejection would prove nothing", when, l.cred.Operator, age)
+func (l *usedLease) wantDead(f *sim.Fleet, when string) {
+	f.T.Helper()
+	if age := f.Clock(sim.Operator)().Sub(l.signedAt); age < 0 || age > 9*time.Minute {
+		f.T.Fatalf("%s: the request of %s is %s old, so a rejection would prove nothing", when, l.cred.Operator, age)
 	}
-	if err := l.propose(b); fleet.KindOf(err) != fleet.Expired {
-		b.t.Errorf("%s: replaying the request of %s returned %v, want it to be expired", when, l.cred.Operator, err)
+	if err := l.propose(f); fleet.KindOf(err) != fleet.Expired {
+		f.T.Errorf("%s: replaying the request of %s returned %v, want it to be expired", when, l.cred.Operator, err)
 	}
-	if err := l.connect(b); fleet.KindOf(err) != fleet.Unauthenticated {
-		b.t.Errorf("%s: connecting as %s returned %v, want a rejection", when, l.cred.Operator, err)
+	if err := l.connect(f); fleet.KindOf(err) != fleet.Unauthenticated {
+		f.T.Errorf("%s: connecting as %s returned %v, want a rejection", when, l.cred.Operator, err)
 	}
 }
 
-func fleetWarningCodes(b *simulation, c *client.Client) (codes []string) {
+func fleetWarningCodes(f *sim.Fleet, c *client.Client) (codes []string) {
 	var status fleet.GetStatusResult
-	b.mustCall(c, "GetStatus", fleet.GetStatusRequest{}, &status)
+	f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
 	for _, w := range status.Warnings {
 		codes = append(codes, w.Code)
 	}
@@ -105,45 +106,45 @@ func TestYearAheadAndReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const year = 365 * 24 * time.Hour
 		voters := []string{"n1", "n2", "n3"}
-		b := newSimulation(t, 3, 1)
-		defer b.stopAll()
+		f := sim.New(t, 3, 1)
+		defer f.StopAll()
 		time.Sleep(5 * time.Second)
-		early := issueLease(b, "early", time.Now())
+		early := issueLease(f, "early", time.Now())
 
 		// The jump.
-		b.advanceClocks(year)
-		b.wait(time.Minute, "an entry a year ahead", func() bool {
-			leader := b.nodes[b.awaitLeader("")].voter.Load()
+		f.AdvanceClocks(year)
+		f.Await(time.Minute, "an entry a year ahead", func() bool {
+			leader := f.Nodes[f.AwaitLeader()].Voter()
 			_, err := leader.Propose(t.Context(), &entry.Retire{Stamp: leader.Stamp().UnixNano()})
 			return err == nil
 		})
-		b.advanceClocks(-year)
+		f.AdvanceClocks(-year)
 		time.Sleep(30 * time.Second)
 
 		// Until the reset, the fleet works by its own time, and says so.
-		c := b.client()
+		c := f.Client()
 		fleetTime, err := c.TimeForExpiry(t.Context())
 		testcheck.NoError(t, err)
-		late := issueLease(b, "late", fleetTime)
+		late := issueLease(f, "late", fleetTime)
 		window := &fleet.Window{
 			Schedule: "rate(5 minutes)", Duration: "4m",
 			Targets: []fleet.WindowTarget{{All: true}}, Tasks: []fleet.WindowTask{{Name: "a", Script: "true"}},
 		}
 		_, err = windows.Put(t.Context(), c, "often", window, "", fleetTime)
 		testcheck.NoError(t, err)
-		b.await(b.mustSend(c))
-		if codes := fleetWarningCodes(b, c); !slices.Contains(codes, warning.TimeAhead.Code) {
+		f.AwaitCommand(f.Send(c))
+		if codes := fleetWarningCodes(f, c); !slices.Contains(codes, warning.TimeAhead.Code) {
 			t.Errorf("before the reset, status has the warnings %v, want %s", codes, warning.TimeAhead.Code)
 		}
 		c.Close()
 
 		// The reset.
 		for _, name := range voters {
-			b.crash(name)
+			f.Crash(name)
 		}
-		file, root := b.rootKey()
+		file, root := f.RootKey()
 		done, err := enrollment.RecoverFleet(t.Context(), enrollment.RecoverOptions{
-			DataDir: b.data("n1"), Root: root, File: file, ResetTime: true, Now: b.clock("n1"), Dial: b.hosts["n1"].DialContext,
+			DataDir: f.DataDir("n1"), Root: root, File: file, ResetTime: true, Now: f.Clock("n1"), Dial: f.Hosts["n1"].DialContext,
 			Confirm: func(*enrollment.Recoverable) error { return nil },
 		})
 		testcheck.NoError(t, err)
@@ -152,30 +153,30 @@ func TestYearAheadAndReset(t *testing.T) {
 		if got := done.TimeReset; !slices.Equal(got.Leases, []fleet.OperatorName{"late"}) || got.Commands != 1 {
 			t.Errorf("the reset reports %+v, want the lease late and one command", got)
 		}
-		b.start("n1")
-		early.wantDead(b, "on the recovered voter")
+		f.Start("n1")
+		early.wantDead(f, "on the recovered voter")
 
 		// The other voters come back, get the snapshot, and one of them takes over.
-		b.start("n2")
-		b.start("n3")
+		f.Start("n2")
+		f.Start("n3")
 		time.Sleep(time.Minute)
-		c = b.client()
+		c = f.Client()
 		defer c.Close()
-		b.addVoters(c, 3)
-		b.wait(time.Minute, "three voters", b.votes(voters...))
-		b.crash("n1")
-		b.awaitLeader("n1")
-		early.wantDead(b, "under a new leader")
-		b.start("n1")
+		f.ChangeQuorum(c, f.PlanGrowth(c, 3))
+		f.Await(time.Minute, "three voters", f.VotersAre(voters...))
+		f.Crash("n1")
+		f.AwaitLeaderOtherThan("n1")
+		early.wantDead(f, "under a new leader")
+		f.Start("n1")
 
-		if counts := b.checkInvariants(b.mustSend(c)); counts[fleet.Success] != 4 {
+		if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 4 {
 			t.Errorf("a command after the reset ended with %v, want 4 successes", counts)
 		}
-		if codes := fleetWarningCodes(b, c); slices.Contains(codes, warning.TimeAhead.Code) {
+		if codes := fleetWarningCodes(f, c); slices.Contains(codes, warning.TimeAhead.Code) {
 			t.Errorf("after the reset, status still has the warnings %v", codes)
 		}
-		leader := b.nodes[b.awaitLeader("")].voter.Load()
-		b.wait(6*time.Minute, "a successful run of the window", func() bool {
+		leader := f.Nodes[f.AwaitLeader()].Voter()
+		f.Await(6*time.Minute, "a successful run of the window", func() bool {
 			runs := leader.Store().ExecutionsOf(fleet.WindowType, "often")
 			return len(runs) > 0 && runs[0].Status == fleet.ExecutionSuccess
 		})
@@ -191,9 +192,9 @@ func TestYearAheadAndReset(t *testing.T) {
 		// A year later, the clocks show the time of the jump again.
 		_, err = definitions.Remove(t.Context(), c, fleet.WindowType, []string{"often"}) // it would record a year of missed runs
 		testcheck.NoError(t, err)
-		b.advanceClocks(time.Until(late.signedAt))
+		f.AdvanceClocks(time.Until(late.signedAt))
 		time.Sleep(30 * time.Second)
-		late.wantDead(b, "a year later")
+		late.wantDead(f, "a year later")
 	})
 }
 
@@ -203,18 +204,18 @@ func TestExpiryAgreesWhileTimeIsAhead(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 0)
-		defer b.stopAll()
-		early := issueLease(b, "early", time.Now())
-		b.advanceClocks(90 * time.Minute)
-		issueLease(b, "marker", b.clock(operators)()) // commits the wrong time
-		b.advanceClocks(-90 * time.Minute)
-		c := b.client()
+		f := sim.New(t, 1, 0)
+		defer f.StopAll()
+		early := issueLease(f, "early", time.Now())
+		f.AdvanceClocks(90 * time.Minute)
+		issueLease(f, "marker", f.Clock(sim.Operator)()) // commits the wrong time
+		f.AdvanceClocks(-90 * time.Minute)
+		c := f.Client()
 		defer c.Close()
 
 		now, err := c.TimeForExpiry(t.Context())
 		testcheck.NoError(t, err)
-		issueLease(b, "new", now)
+		issueLease(f, "new", now)
 
 		leases, err := access.Leases(t.Context(), c, fleet.DescribeLeasesRequest{Ended: true})
 		testcheck.NoError(t, err)
@@ -225,7 +226,7 @@ func TestExpiryAgreesWhileTimeIsAhead(t *testing.T) {
 		if statuses["early"] != fleet.LeaseExpired || statuses["new"] != fleet.LeaseActive {
 			t.Errorf("the leases are %v, want early to be expired and new to be active", statuses)
 		}
-		if err := early.connect(b); fleet.KindOf(err) != fleet.Unauthenticated {
+		if err := early.connect(f); fleet.KindOf(err) != fleet.Unauthenticated {
 			t.Errorf("connecting with the expired lease returned %v, want a rejection", err)
 		}
 	})
@@ -237,15 +238,15 @@ func TestStatusNamesAClockYearsBehind(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newSimulation(t, 1, 1)
-		defer b.stopAll()
-		b.crash("n2")
-		b.skew("n2", -20*365*24*time.Hour)
-		b.start("n2")
+		f := sim.New(t, 1, 1)
+		defer f.StopAll()
+		f.Crash("n2")
+		f.SetSkew("n2", -20*365*24*time.Hour)
+		f.Start("n2")
 		time.Sleep(2 * time.Minute)
 
 		var codes []string
-		for _, w := range b.nodes["n2"].LocalStatus().Warnings {
+		for _, w := range f.Nodes["n2"].LocalStatus().Warnings {
 			codes = append(codes, w.Code)
 		}
 		if got := strings.Join(codes, " "); got != warning.ClockOff.Code {
