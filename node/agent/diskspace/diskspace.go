@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/node/cluster/enrollment"
@@ -36,6 +37,8 @@ type Space struct {
 
 	Budget *disk.Budget
 	Blobs  *blob.Store // command outputs
+
+	unwritable atomic.Pointer[fleet.Warning] // set while test writes fail
 }
 
 // Open opens the disk budget and the blob store that it limits.
@@ -60,8 +63,8 @@ func Open(cfg Config) (_ *Space, err error) {
 	return s, nil
 }
 
-// Run keeps stored outputs within their disk budget. It also verifies them once, because a power cut
-// can damage them, and most are never read.
+// Run keeps stored outputs within their disk budget, and checks that the data directory can be written.
+// It also verifies the outputs once, because a power cut can damage them, and most are never read.
 func (s *Space) Run(ctx context.Context) error {
 	var verifying sync.WaitGroup
 	defer verifying.Wait()
@@ -78,6 +81,7 @@ func (s *Space) Run(ctx context.Context) error {
 		s.createReserveFile()
 		s.keepInodes()
 		s.keepSpares()
+		s.checkWritable()
 		if !sleep.For(ctx, trimEvery) {
 			return nil
 		}
@@ -88,9 +92,12 @@ func (s *Space) Run(ctx context.Context) error {
 // would end it.
 const damageShownFor = 24 * time.Hour
 
-// Warnings reports a lack of space, and recent damage to stored outputs.
+// Warnings reports a lack of space, a data directory that cannot be written, and recent damage to stored outputs.
 func (s *Space) Warnings() []fleet.Warning {
 	warnings := s.Budget.Warnings()
+	if w := s.unwritable.Load(); w != nil {
+		warnings = append(warnings, *w)
+	}
 	if damage := s.Blobs.Damage(); damage.Blobs > 0 && time.Since(damage.Last) < damageShownFor {
 		warnings = append(warnings, warning.OutputsDamaged.With(damage.Blobs))
 	}

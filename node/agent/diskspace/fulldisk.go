@@ -99,7 +99,7 @@ func (s *Space) IsFull() bool {
 		return false
 	}
 
-	path := s.cfg.Dir.File(reserveFile + ".probe")
+	path := s.cfg.Dir.File(probeFile)
 	defer os.Remove(path)
 	err := fill(path, voterSpace)
 	return disk.IsFull(err)

@@ -49,6 +49,9 @@ var (
 	IdleClone   = Cloned.variant("{cause}", "{steps}")
 	OtherCloned = Cloned.variant("several machines are using the identity of {host} ({id}), at {addresses}; no commands are delivered to them",
 		fleet.ClonedRemedy)
+	DataUnwritable = define("DataUnwritable", Critical, "The data directory cannot be written",
+		"this host cannot write to {directory}, so its commands fail: {cause}",
+		"check the mount, permissions and quota of that directory, and the kernel log for disk errors")
 	DefinitionsNearlyFull = define("DefinitionsNearlyFull", Problem, "Definitions are close to their size limit",
 		"documents and parameters use {used} MiB of the fleet's {limit} MiB limit",
 		"remove unused documents and parameters, with all their versions: fleet document rm NAME, fleet param rm NAME")
@@ -94,6 +97,8 @@ var (
 	ForgedGossip = define("ForgedGossip", Critical, "A host sends forged gossip",
 		"{host} is sending forged gossip: {count} packets were rejected in the last few minutes",
 		"commands and permissions are not affected; check whether {host} is compromised, and if so, remove it: fleet node rm {host}")
+	HostOffline = define("HostOffline", Problem, "A host is offline (only in the full check)",
+		"{host} is offline", "check power and network, then run on the host: fleet doctor")
 	HostsDropped = define("HostsDropped", Problem, "Standing work has lost hosts",
 		"{type} {name} no longer covers {hosts}: {cause}", "restore the owner's role, change the owner, or narrow the targets of {type} {name}")
 	HostsLeftOut = define("HostsLeftOut", Notice, "Standing work leaves out hosts that match",
@@ -216,6 +221,8 @@ var (
 	RootKeyPending = define(fleet.WarnRootKeyPending, Critical, "The root key is about to be replaced",
 		"the root key was declared lost; if all voters confirm the loss, key {fingerprint} can replace it after {time}",
 		"see who confirmed it with: fleet root-key status; if you have the root key, stop it with: fleet root-key veto --root-key FILE")
+	RunFailed = define("RunFailed", Problem, "The last run of a window or runbook went wrong (only in the full check)",
+		"last run of {type} {name}: {status}", "fleet {type} history {name}")
 	RunbookCannotRun = define("RunbookCannotRun", Problem, "A runbook cannot run",
 		"runbook {name} cannot run: {cause}", "fleet runbook show {name}")
 	ScanOld = define("ScanOld", Notice, "Patch scans are old",

@@ -120,3 +120,7 @@ func MorePatchedHosts(k Kind, n int) fleet.Warning {
 		Remedy:  "fleet patch report --since 7d",
 	}
 }
+
+// OnlyInFullCheck reports whether a code is one that clients derive themselves, in package attention.
+// Voters never report it. It is in the catalogue so that it can be silenced.
+func OnlyInFullCheck(code string) bool { return code == HostOffline.Code || code == RunFailed.Code }
