@@ -133,6 +133,12 @@ type Config struct {
 	// Warnings returns the quorum problems that this host has detected. It may be nil.
 	Warnings func() []fleet.Warning
 
+	// LeaderWarnings returns the problems that the leader has detected, unless this host leads. It may be nil.
+	LeaderWarnings func(context.Context) []fleet.Warning
+
+	// SinceAnswer returns how long ago a voter last answered this host. It may be nil.
+	SinceAnswer func(fleet.NodeID) time.Duration
+
 	// Backups returns each voter's status for the backup schedules, omitting voters that do not
 	// respond. It must return within seconds.
 	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse

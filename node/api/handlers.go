@@ -139,6 +139,8 @@ func (s *Server) newHandlers() *handlers {
 		BackupSchedules: h.backups.BackupSchedules,
 		OpenCommands:    h.commands.OpenCommands,
 		OwnWarnings:     cfg.Warnings,
+		LeaderWarnings:  cfg.LeaderWarnings,
+		SinceAnswer:     cfg.SinceAnswer,
 	}
 	return h
 }

@@ -372,6 +372,7 @@ func ofQuorum() map[string][]attack {
 		rpc.MethodPresence.Name:  {{"plain", harmless, unary(rpc.MethodPresence, always(rpc.Empty{}))}},
 		rpc.MethodApplied.Name:   {{"plain", harmless, unary(rpc.MethodApplied, always(rpc.Empty{}))}},
 		rpc.MethodVouch.Name:     {{"plain", harmless, unary(rpc.MethodVouch, always(rpc.VouchRequest{Term: 1}))}},
+		rpc.MethodWarnings.Name:  {{"plain", harmless, unary(rpc.MethodWarnings, always(rpc.Empty{}))}},
 		rpc.MethodStateHash.Name: {{"plain", harmless, unary(rpc.MethodStateHash, always(rpc.StateHashRequest{}))}},
 		rpc.MethodBackups.Name:   {{"plain", harmless, unary(rpc.MethodBackups, always(rpc.Empty{}))}},
 		rpc.MethodCopyBlob.Name:  {{"of another digest", refusedByMember, putFalseBlob(rpc.MethodCopyBlob)}},

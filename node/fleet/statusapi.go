@@ -32,6 +32,10 @@ type GetStatusResult struct {
 	// NoBackupWithKeys is set if no schedule writes backups that restore on an empty machine.
 	NoBackupWithKeys bool `json:"NoBackupWithKeys,omitempty"`
 
+	// VoterRestarting is set if a voter has become unreachable or has started again in the last ten
+	// minutes, and none has been unreachable for longer.
+	VoterRestarting bool `json:"VoterRestarting,omitempty"`
+
 	Silenced []Warning `json:"Silenced,omitempty"` // these are not in Warnings
 	Silences []Silence `json:"Silences,omitempty"`
 }

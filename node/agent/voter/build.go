@@ -218,6 +218,9 @@ func (v *Voter) buildServers() {
 		Stores:     v.stores,
 		Advisories: v.advisories,
 
+		SinceAnswer:    v.Checks.SinceAnswer,
+		LeaderWarnings: v.leaderWarnings,
+
 		// quorumParts creates the puller and the assigner later, so method values would bind nil.
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return v.puller.Pull(ctx, node, true)

@@ -86,6 +86,7 @@ func (v *Voter) registerRPC(s *rpc.Server) {
 	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(v.handleTakeOver))
 	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(v.Member.RPC.Relay))
 	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(v.handlePresence))
+	rpc.MethodWarnings.Handle(s, rpc.IgnorePeer(v.handleWarnings))
 }
 
 func (v *Voter) handleForwardReport(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {

@@ -1,12 +1,15 @@
 package voter
 
 import (
+	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 )
 
@@ -69,4 +72,36 @@ func (v *Voter) FleetWarnings() []fleet.Warning {
 		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
 	return ws
+}
+
+func (v *Voter) handleWarnings(context.Context, *rpc.Empty) (*rpc.WarningsResponse, error) {
+	resp := new(rpc.WarningsResponse)
+	for _, w := range v.FleetWarnings() {
+		resp.Rows = append(resp.Rows, rpc.WarningRow(w))
+	}
+	return resp, nil
+}
+
+// leaderTimeout is how long a status request waits for the leader's warnings.
+const leaderTimeout = 2 * time.Second
+
+// leaderWarnings returns the FleetWarnings of the leader, if that is another member. Only the leader
+// knows what it fails to do, such as starting a rollout or getting a command signed.
+func (v *Voter) leaderWarnings(ctx context.Context) (all []fleet.Warning) {
+	leader := v.Member.Raft.Leader()
+	if leader == "" || leader == v.ID() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	resp, err := rpc.MethodWarnings.Call(ctx, v.Member.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
+	if err != nil {
+		return nil // the leader is unreachable or needs an upgrade, and each has its own warning
+	}
+
+	for _, row := range resp.Rows {
+		all = append(all, fleet.Warning(row))
+	}
+	return all
 }

@@ -7,7 +7,9 @@ import (
 	"sync"
 
 	"fleet/node/api/apicall"
+	"fleet/node/api/clusterview"
 	"fleet/node/fleet"
+	"fleet/node/spec/liveness"
 	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -20,11 +22,15 @@ const maxUnheard = 100
 // it during outages.
 func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.Store,
 	_ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
-	// Both may wait for an unreachable voter, so fetch the backups and the view concurrently.
+	// Each of these may wait for an unreachable voter, so fetch them concurrently.
 	var backups []fleet.BackupScheduleView
+	var ofLeader []fleet.Warning
 	var wg sync.WaitGroup
 	if c.Scope.All {
 		wg.Go(func() { backups = h.BackupSchedules(ctx, store) })
+	}
+	if c.Scope.All && h.LeaderWarnings != nil {
+		wg.Go(func() { ofLeader = h.LeaderWarnings(ctx) })
 	}
 	cluster, err := h.Cluster.Fetch(ctx)
 	wg.Wait()
@@ -59,6 +65,7 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 		result.NoBackupWithKeys = lacksBackupWithKeys(store)
 	}
 	result.Voters, result.Reachable = cluster.Voters()
+	result.VoterRestarting = h.voterRestarting(cluster)
 
 	for _, n := range nodes {
 		ping := cluster.Ping(n.ID)
@@ -69,10 +76,29 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 	}
 
 	list, err := h.warningList(ctx, c.Scope, cluster, nodes)
+	addMissingWarnings(&list, ofLeader)
 	result.Warnings = list.Warnings
 	result.Silenced = list.Silenced
 	result.Silences = list.Silences
 	return result, err
+}
+
+// voterRestarting reports whether a reboot can explain the warnings about unreachable voters. That
+// includes a voter that is back, because hosts keep warning about it for a while.
+func (h *Handlers) voterRestarting(cluster *clusterview.View) (restarting bool) {
+	for _, server := range cluster.Quorum.Servers {
+		switch {
+		case server.Reachable:
+			restarting = restarting || cluster.Seen[server.ID].Starts > 0
+		case !server.Voter || h.SinceAnswer == nil: // it is not known how long this member has been away
+			return false
+		case h.SinceAnswer(server.ID) >= liveness.RebootGrace:
+			return false
+		default:
+			restarting = true
+		}
+	}
+	return restarting
 }
 
 // lacksBackupWithKeys reports whether the fleet could schedule backups with keys, but has not. A

@@ -28,5 +28,11 @@ type Handlers struct {
 	// OwnWarnings returns the quorum problems that this host has detected. It may be nil.
 	OwnWarnings func() []fleet.Warning
 
+	// LeaderWarnings returns the problems that the leader has detected, unless this host leads. It may be nil.
+	LeaderWarnings func(context.Context) []fleet.Warning
+
+	// SinceAnswer returns how long ago a voter last answered this host. It may be nil.
+	SinceAnswer func(fleet.NodeID) time.Duration
+
 	surveys coverage.Cache
 }

@@ -78,6 +78,19 @@ func (h *Handlers) warningList(ctx context.Context, sc *scope.Scope, view *clust
 	return list, standingErr
 }
 
+// addMissingWarnings adds another voter's warnings to a list, unless it already has them. Voters
+// can word the same warning differently.
+func addMissingWarnings(list *fleet.WarningList, others []fleet.Warning) {
+	known := slices.Concat(list.Warnings, list.Silenced)
+	others = slices.DeleteFunc(others, func(w fleet.Warning) bool {
+		return slices.ContainsFunc(known, func(k fleet.Warning) bool { return k.Code == w.Code && k.Subject == w.Subject })
+	})
+
+	active, silenced := warning.Silences(list.Silences).Split(others)
+	list.Warnings = append(list.Warnings, active...)
+	list.Silenced = append(list.Silenced, silenced...)
+}
+
 // maxStandingWarnings limits the warnings of one code that are listed and not silenced.
 const maxStandingWarnings = 20
 

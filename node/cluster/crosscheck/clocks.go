@@ -137,6 +137,7 @@ func (c *Checker) fetchOffsets(ctx context.Context) map[fleet.NodeID]time.Durati
 			if err != nil {
 				return
 			}
+			c.noteAnswer(v.Node)
 
 			// Assume that the voter read its clock halfway through the call.
 			middle := sent.Add(c.host.Now().Sub(sent) / 2)

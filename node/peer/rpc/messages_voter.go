@@ -35,6 +35,19 @@ type StateHashResponse struct {
 	Hash fleet.Digest `msgpack:"h"`
 }
 
+// WarningsResponse has the warnings about the fleet that a quorum member has detected itself.
+type WarningsResponse struct {
+	Rows []WarningRow `msgpack:"r,omitempty"`
+}
+
+// WarningRow is a fleet.Warning.
+type WarningRow struct {
+	Code    string `msgpack:"c"`
+	Message string `msgpack:"m"`
+	Remedy  string `msgpack:"r,omitempty"`
+	Subject string `msgpack:"s,omitempty"`
+}
+
 // BackupsResponse is the status of each backup schedule on a voter.
 type BackupsResponse struct {
 	Rows []BackupRow `msgpack:"r,omitempty"`

@@ -174,6 +174,7 @@ var (
 	MethodVouch         = unary[VouchRequest, VouchResponse]("Vouch", fromQuorum, unmetered, 1<<10, 1<<10, 4, 10*time.Second)
 	MethodStateHash     = unary[StateHashRequest, StateHashResponse]("StateHash", fromQuorum, unmetered, 1<<10, 1<<10, 2, 30*time.Second)
 	MethodBackups       = unary[Empty, BackupsResponse]("Backups", fromQuorum, unmetered, 1<<10, 64<<10, 4, 10*time.Second)
+	MethodWarnings      = unary[Empty, WarningsResponse]("Warnings", fromQuorum, unmetered, 1<<10, 1<<20, 32, 10*time.Second)
 	MethodCopyBlob      = streaming[BlobHead]("CopyBlob", fromQuorum, unmetered, fleet.MaxBinary, 0, 32, 45*time.Minute)
 	MethodCopyRecord    = unary[RecordRequest, Empty]("CopyRecord", fromQuorum, unmetered, 256<<10, 1<<10, 64, 15*time.Second)
 	MethodReadRecord    = streaming[RecordHead]("ReadRecord", fromQuorum, unmetered, 0, 2<<30, 4, 10*time.Minute)

@@ -127,6 +127,7 @@ func samples() []any {
 		&AppliedResponse{Index: 100, Time: 1795300000000000000, Level: 2, Expires: 1829860000000000000},
 		&StateHashRequest{Index: 70000},
 		&StateHashResponse{Hash: fleet.Sum([]byte("state"))},
+		&WarningsResponse{Rows: []WarningRow{{Code: "RelayFailed", Message: "message", Remedy: "remedy", Subject: "web1"}}},
 		&BackupsResponse{Rows: []BackupRow{{Schedule: "nightly", Last: 1795300000, File: "nightly.backup", Size: 9000, Problem: "no directory", Remedy: "make it"}}},
 		&VouchRequest{Term: 3, Index: 70000, Vote: 3},
 		&VouchResponse{Missing: "it was in term 3, and its store is in term 2"},
