@@ -165,6 +165,8 @@ type SyncCounts struct {
 	RecurringDrift int `json:"RecurringDrift"` // these hosts are also counted above
 
 	Tolerated int `json:"Tolerated,omitempty"` // those of Failed that have AssociationHost.Tolerated
+
+	LastNonCompliant int `json:"LastNonCompliant,omitempty"` // those of Unknown that last reported a failure or drift
 }
 
 // Add counts a host.
@@ -180,6 +182,9 @@ func (c *SyncCounts) Add(h *AssociationHost) {
 		c.Failed++
 	default:
 		c.Unknown++
+		if !h.Outdated && (h.Reported == SyncFailed || h.Reported == SyncDrifted) {
+			c.LastNonCompliant++
+		}
 	}
 	if h.RecurringDrift {
 		c.RecurringDrift++

@@ -3,6 +3,7 @@ package executions
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -136,4 +137,45 @@ func readRun(ctx context.Context, api *client.Client, id string) (*fleet.Executi
 		return nil, fleet.Errorf(fleet.NotFound, "run %s not found", id)
 	}
 	return &found[0], nil
+}
+
+// maxLookBack is how many runs LastTrouble reads.
+const maxLookBack = 1000
+
+// hasOutcome reports whether a run shows if its work can succeed. One that is still open, was
+// skipped or was stopped by an operator does not.
+func hasOutcome(run fleet.ExecutionView) bool {
+	return run.Status.Final() && run.Status != fleet.ExecutionSkipped && run.Status != fleet.ExecutionCancelled
+}
+
+// LastTrouble returns the newest run with an outcome, if it failed, was missed or left work undone,
+// and otherwise nil. newest is the newest run of a window or runbook, or nil. A later run without an
+// outcome has fixed nothing, so it does not hide a failure.
+func LastTrouble(ctx context.Context, api *client.Client, newest *fleet.ExecutionView) (*fleet.ExecutionView, error) {
+	if newest == nil {
+		return nil, nil
+	}
+
+	last := *newest
+	if !hasOutcome(last) {
+		runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: last.Type, Name: last.Name}, maxLookBack)
+		if err != nil {
+			return nil, err
+		}
+
+		// Under rate control, a runbook's run has a child run for each target, which is only a part of it.
+		isPart := func(run fleet.ExecutionView) bool {
+			return run.Run != nil && slices.ContainsFunc(runs, func(p fleet.ExecutionView) bool { return p.ExecutionId == run.Run.Parent })
+		}
+		i := slices.IndexFunc(runs, func(run fleet.ExecutionView) bool { return hasOutcome(run) && !isPart(run) })
+		if i < 0 {
+			return nil, nil
+		}
+		last = runs[i]
+	}
+
+	if last.Status == fleet.ExecutionSuccess {
+		return nil, nil
+	}
+	return &last, nil
 }

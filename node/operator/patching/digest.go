@@ -24,6 +24,10 @@ type HostDigest struct {
 	Verdict  string
 	Critical bool // it counts in Sums.Critical
 	Reboot   bool // a current scan shows a pending reboot
+
+	Scanned      bool   // it has a report, even if that is not current
+	OutOfService bool   // patching has left it drained, or has stopped a service
+	LastVerdict  string // what Verdict would be if the host were still reporting
 }
 
 // digestQuery groups the hosts by the columns of patch_summary that a digest depends on, so that
@@ -38,13 +42,14 @@ const digestQuery = `SELECT
 		substr(NeedsReboot, 1, 1) AS NeedsReboot,
 		substr(NeedsRestart, 1, 1) AS NeedsRestart,
 		substr(Stopped, 1, 1) AS Stopped,
+		substr(Drained, 1, 1) AS Drained,
 		PendingCount > 0 AS PendingCount,
 		MissingCount > 0 AS MissingCount,
 		FailedCount > 0 AS FailedCount,
 		InstalledRejectedCount > 0 AS InstalledRejectedCount,
 		InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
 	FROM patch_summary
-	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17
+	GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18
 	ORDER BY 1`
 
 // criticalQuery selects the hosts that lack a critical patch. It must agree with patchspec.Patch.Critical.
@@ -88,16 +93,26 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 	p.markUnknown(summary.Unknown)
 	baselineErr := p.checkBaselines(ctx, api, storedReports)
 
-	digests := operator.Map(nodes, func(n fleet.NodeView) HostDigest {
-		h := p.Hosts[n.InstanceId]
-		d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict()}
-		if d.Verdict == NonCompliant {
-			d.Critical = critical[d.ID]
-			d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patchspec.PendingReboot] > 0
-		}
-		return d
-	})
+	digests := operator.Map(nodes, func(n fleet.NodeView) HostDigest { return digestOf(p.Hosts[n.InstanceId], critical[n.InstanceId]) })
 	return digests, baselineErr
+}
+
+func digestOf(h *Host, lacksCritical bool) HostDigest {
+	d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict(), Scanned: h.Report != nil}
+	if d.Verdict == NonCompliant {
+		d.Critical = lacksCritical
+		d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patchspec.PendingReboot] > 0
+	}
+
+	d.OutOfService = fleet.HostDrained.In(h.Reason)
+	if d.Scanned && (h.Report.Drained != "" || len(h.Report.Stopped) > 0) {
+		d.OutOfService = true
+	}
+
+	reporting := *h
+	reporting.Silent = false
+	d.LastVerdict = reporting.Verdict()
+	return d
 }
 
 // readBriefReports returns each host's report, with only the fields that a digest needs, and the

@@ -8,19 +8,25 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/executions"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 )
 
-// Troubled returns the runbooks whose newest run has failed or timed out.
+// Troubled returns the runbooks whose last run failed or left work undone. Their field Last has that
+// run; see executions.LastTrouble.
 func Troubled(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) {
 	all, err := List(ctx, api)
-	return slices.DeleteFunc(all, func(v fleet.RunbookView) bool {
-		if v.Last == nil {
-			return true
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range all {
+		if all[i].Last, err = executions.LastTrouble(ctx, api, all[i].Last); err != nil {
+			return nil, err
 		}
-		return v.Last.Status != fleet.ExecutionFailed && v.Last.Status != fleet.ExecutionCutOff
-	}), err
+	}
+	return slices.DeleteFunc(all, func(v fleet.RunbookView) bool { return v.Last == nil }), nil
 }
 
 // List returns the state of all runbooks that the caller can read, by name.
