@@ -5,7 +5,7 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Check, EnrollOnly, Force, Foreground, OpenFirewall, Passphrase, Purge, Rejoin, Repair, Service, SkipUnsupported, Strict flagdef.Bool
+	Check, EnrollOnly, Force, Foreground, Full, OpenFirewall, Passphrase, Purge, Rejoin, Repair, Service, SkipUnsupported, Strict flagdef.Bool
 
 	Nodes, Quorum flagdef.Int
 

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
+	"fleet/node/operator/attention"
 	"fleet/node/operator/voters"
 	"fleet/node/spec/warning"
 )
@@ -20,19 +21,25 @@ func StatusCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "status", Category: cmdenv.CategoryDaily, Usage: "show the status of this host and the fleet",
 		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
-Warnings and their remedies are printed to stderr.
+Warnings and their remedies are printed to stderr. On a terminal, or with --full, a list
+of everything that needs attention follows, as on the console's overview.
 
 --check prints one line for monitoring systems such as Nagios. It exits with 0 if
 healthy, 1 if losing one more voter would lose the quorum, 2 if there is no quorum or
 this host's agent is down, and 3 if there is no agent or credential to check with.
 With --strict, any warning that is not silenced also gives 1.
 
+Neither looks at offline hosts, runs, associations, patches or rules. --check --full does,
+and needs a credential. It exits with 1 if anything needs attention, and with 3 if it finds
+nothing but cannot see everything. A reboot of up to 10 minutes does not count.
+
 Examples:
   fleet status
-  fleet status --check --strict` + cmdenv.RequestExits,
+  fleet status --check --full` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Check.Define("print one line and use monitoring exit codes"),
 			opt.Strict.Define("with --check, fail on any warning"),
+			opt.Full.Define("cover everything that needs attention"),
 		}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.NoArgs, cmdenv.WithFormatCheck(status))
 }
@@ -41,9 +48,14 @@ Examples:
 type statusResult struct {
 	Host  *fleet.LocalStatus     `json:"Host"`
 	Fleet *fleet.GetStatusResult `json:"Fleet"`
+
+	Attention *attention.Report `json:"Attention,omitempty"` // with --full, or in the text for a terminal
 }
 
 func status(env *cmdenv.Env, c *cli.Context) error {
+	if opt.Check.Get(c) && opt.Full.Get(c) {
+		return runFullCheck(env, c)
+	}
 	if opt.Check.Get(c) {
 		return runHealthCheck(env, c)
 	}
@@ -97,6 +109,15 @@ func reportStatus(env *cmdenv.Env, c *cli.Context, host hostState) error {
 		if fleetErr == nil {
 			env.NoteHidden(c, api)
 		}
+	}
+
+	// Without --full, a host that has no credential shows just itself.
+	textOnTerminal := env.OutTTY && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
+	switch {
+	case fleetErr == nil && (textOnTerminal || opt.Full.Get(c)):
+		s.Attention = attention.Check(c.Context, api)
+	case opt.Full.Get(c):
+		s.Attention = attention.Unreachable(fleetErr)
 	}
 
 	// Either part is enough for a report. A credential is optional, so its absence is never the error.
@@ -159,6 +180,9 @@ func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 
 	return env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
 		writeStatusText(env, w, s)
+		if s.Attention != nil {
+			writeAttention(env, w, s.Attention)
+		}
 		if s.Fleet != nil {
 			printAdvice(env, s.Fleet)
 		}

@@ -16,6 +16,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
+	"fleet/node/operator/attention"
 	"fleet/node/operator/standing"
 	"fleet/node/trust/ops"
 )
@@ -24,7 +25,7 @@ import (
 var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet.HealthCritical: 2, healthUnknown: 3}
 
 const (
-	healthUnknown = "UNKNOWN"
+	healthUnknown = attention.StatusUnknown
 	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
 )
 
@@ -41,13 +42,30 @@ func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	err := env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
+	if hasQuorum {
+		defer noteLimits(env, c)
+	}
+	return printCheck(env, c, h, h.Status, env.ReasonText(h.Message))
+}
+
+// noteLimits says what the check leaves out. The note goes to stderr, because programs match the line.
+func noteLimits(env *cmdenv.Env, c *cli.Context) {
+	leftOut := "offline hosts, runs, associations, patches and rules"
+	if !opt.Strict.Get(c) {
+		leftOut = "warnings, " + leftOut
+	}
+	env.Notes([]string{"this check leaves out " + leftOut + "; to include them, add --full"})
+}
+
+// printCheck prints the line of a check, or its value in another format. It returns the exit code for status.
+func printCheck(env *cmdenv.Env, c *cli.Context, value any, status, message string) error {
+	err := env.Print(c, cmdenv.Result{Value: value, Names: []string{status}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s\n", status, display.EscapeCell(message))
 	}})
 	if err != nil {
 		return err
 	}
-	if code := checkCodes[h.Status]; code != 0 {
+	if code := checkCodes[status]; code != 0 {
 		return cmdenv.ExitError(code)
 	}
 	return nil

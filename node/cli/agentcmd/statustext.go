@@ -30,6 +30,9 @@ func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 		fmt.Fprintln(w)
 	}
 	writeFleetStatus(env, w, s.Fleet)
+	if s.Attention != nil && s.Attention.Err == nil {
+		return // that list includes the fleet's warnings
+	}
 
 	// Do not repeat the warnings that were printed for the host.
 	var warnings []fleet.Warning
