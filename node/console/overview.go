@@ -10,26 +10,21 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
+	"fleet/node/operator/attention"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
-	"fleet/node/operator/run"
-	"fleet/node/operator/runbooks"
-	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
-	"fleet/node/ssm"
 )
 
 // Each data source of the overview has its own route, so that one failure does not affect the others.
 var overviewRoutes = []Route{
+	read("overview.attention", overviewReadAttention),
 	read("overview.hosts", overviewReadHosts),
 	read("overview.patches", overviewReadPatches),
 	read("overview.compliance", overviewReadCompliance),
 	read("overview.patchesOn", overviewReadPatchesOn),
 	read("overview.complianceOn", overviewReadComplianceOn),
 	read("overview.associations", overviewReadAssociations),
-	read("overview.runs", overviewReadRuns),
-	read("overview.runbooks", overviewReadRunbooks),
-	read("overview.commands", overviewReadCommands),
 	read("overview.upcoming", func(ctx context.Context, c *caller, _ none) ([]windows.Occurrence, error) {
 		const allWindows = ""
 		return windows.Next(ctx, c.api, allWindows, time.Now(), overviewUpcoming)
@@ -38,7 +33,7 @@ var overviewRoutes = []Route{
 
 const (
 	overviewUpcoming  = 3   // upcoming runs of maintenance windows
-	overviewMaxLabels = 200 // label keys, and also warning codes
+	overviewMaxLabels = 200 // label keys
 	overviewMaxSet    = 500 // length of a node set's text
 )
 
@@ -53,31 +48,24 @@ func overviewSetsOf(names map[string][]string) map[string]hostSet {
 
 // overviewHosts lists the hosts, sorted by name. IDs, Names and Values are parallel slices.
 type overviewHosts struct {
-	IDs      []fleet.NodeID
-	Names    []string
-	Values   []string           // KEY=VALUE of the requested label; empty if a host lacks it
-	States   map[string][]int   // indexes of hosts by PingStatus, or "Warning" if online with warnings
-	Sets     map[string]hostSet // the hosts in States, as node sets
-	Warnings []string           // the codes that online hosts report
-	Labels   []string           // label keys in use
-	ReadsAll bool               // roles hide nothing from the caller
+	IDs    []fleet.NodeID
+	Names  []string
+	Values []string           // KEY=VALUE of the requested label; empty if a host lacks it
+	States map[string][]int   // indexes of hosts by PingStatus, or "Warning" if online with warnings
+	Sets   map[string]hostSet // the hosts in States, as node sets
+	Labels []string           // label keys in use
 }
 
 func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string }) (overviewHosts, error) {
-	access, err := targets.AccessOf(ctx, c.api)
-	if err != nil {
-		return overviewHosts{}, err
-	}
 	all, err := c.allHosts(ctx)
 	if err != nil {
 		return overviewHosts{}, err
 	}
 
 	h := overviewHosts{
-		Values:   overviewLabelValues(all, req.Label),
-		States:   map[string][]int{},
-		Labels:   first(overviewLabelKeys(all), overviewMaxLabels),
-		ReadsAll: access.ReadsAll(),
+		Values: overviewLabelValues(all, req.Label),
+		States: map[string][]int{},
+		Labels: first(overviewLabelKeys(all), overviewMaxLabels),
 	}
 	names := map[string][]string{} // by state
 	for i, n := range all {
@@ -88,14 +76,11 @@ func overviewReadHosts(ctx context.Context, c *caller, req struct{ Label string 
 		state := cmp.Or(n.PingStatus, fleet.PingUnknown)
 		if state == fleet.PingOnline && len(n.Warnings) > 0 {
 			state = "Warning"
-			h.Warnings = append(h.Warnings, n.Warnings...)
 		}
 		h.States[state] = append(h.States[state], i)
 		names[state] = append(names[state], name)
 	}
 
-	slices.Sort(h.Warnings)
-	h.Warnings = first(slices.Compact(h.Warnings), overviewMaxLabels)
 	h.Sets = overviewSetsOf(names)
 	return h, nil
 }
@@ -149,12 +134,8 @@ func overviewNewVerdicts() overviewVerdicts {
 	return overviewVerdicts{Today: time.Now().UTC().Format(time.DateOnly), States: map[string][]fleet.NodeID{}}
 }
 
-type overviewPatches struct {
-	overviewVerdicts                    // States has verdicts, and "Critical" for some that are not compliant
-	Sets             map[string]hostSet // node sets for each key of States, and for "Reboot"
-}
-
-func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatches, _ error) {
+// overviewReadPatches has the state "Critical" for some of the hosts that are not compliant.
+func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewVerdicts, _ error) {
 	if err := complianceCheckAccess(ctx, c); err != nil {
 		return p, err
 	}
@@ -163,8 +144,7 @@ func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatc
 		return p, err
 	}
 
-	p.overviewVerdicts = overviewNewVerdicts()
-	names := map[string][]string{}
+	p = overviewNewVerdicts()
 	for _, d := range digests {
 		p.Tally.add(d.Verdict)
 
@@ -173,12 +153,7 @@ func overviewReadPatches(ctx context.Context, c *caller, _ none) (p overviewPatc
 			state = "Critical"
 		}
 		p.States[state] = append(p.States[state], d.ID)
-		names[state] = append(names[state], d.Name)
-		if d.Reboot {
-			names["Reboot"] = append(names["Reboot"], d.Name)
-		}
 	}
-	p.Sets = overviewSetsOf(names)
 	return p, nil
 }
 
@@ -231,25 +206,13 @@ func overviewCount(verdicts map[fleet.NodeID]string) *overviewTally {
 	return t
 }
 
-type overviewAssociation struct {
-	Name, Problem string
-	Paused        bool
-	Hosts         fleet.SyncCounts
-}
-
-type overviewAssociations struct {
-	Unhealthy []overviewAssociation
-	FailedOn  []fleet.NodeID
-}
+type overviewAssociations struct{ FailedOn []fleet.NodeID }
 
 func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overviewAssociations, _ error) {
 	all, err := associations.Unhealthy(ctx, c.api)
 	if err != nil {
 		return a, err
 	}
-	a.Unhealthy = operator.Map(all, func(v fleet.AssociationView) overviewAssociation {
-		return overviewAssociation{Name: v.Name, Problem: v.Problem, Paused: v.Paused, Hosts: v.Hosts}
-	})
 
 	failedOn, err := associations.FailedHosts(ctx, c.api, all)
 	if err != nil {
@@ -260,49 +223,29 @@ func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overvie
 	return a, nil
 }
 
-func overviewReadRunbooks(ctx context.Context, c *caller, _ none) ([]runbookRunRow, error) {
-	all, err := runbooks.Troubled(ctx, c.api)
-	if err != nil {
-		return nil, err
+// overviewItem is an item whose list of hosts is folded and bounded.
+type overviewItem struct {
+	Item  attention.Item
+	Hosts hostSet
+}
+
+type overviewAttention struct {
+	Items     []overviewItem
+	Unchecked []attention.Gap
+	Hidden    []string
+	Silenced  int
+}
+
+func overviewReadAttention(ctx context.Context, c *caller, _ none) (overviewAttention, error) {
+	r := attention.Check(ctx, c.api)
+	if r.Err != nil {
+		return overviewAttention{}, r.Err // so that a lost quorum leads to a stale read, and a rejected key to a logout
 	}
-	return operator.Map(all, func(v fleet.RunbookView) runbookRunRow { return runbookRunRowOf(*v.Last) }), nil
-}
 
-// overviewRun is the newest run of a window.
-type overviewRun struct {
-	Window, Reason string
-	Status         fleet.ExecutionStatus
-	Due            fleet.Instant
-	Hosts          fleet.HostCounts
-}
-
-func overviewReadRuns(ctx context.Context, c *caller, _ none) ([]overviewRun, error) {
-	all, err := windows.Troubled(ctx, c.api)
-	if err != nil {
-		return nil, err
-	}
-	return operator.Map(all, func(v fleet.WindowView) overviewRun {
-		return overviewRun{Window: v.Name, Reason: v.Last.Reason, Status: v.Last.Status, Due: v.Last.Due, Hosts: v.Last.Hosts}
-	}), nil
-}
-
-type overviewCommand struct {
-	ID, Title string
-	Sent      ssm.Time
-}
-
-type overviewCommands struct {
-	Failed []overviewCommand // in the last 24 hours
-	More   bool
-}
-
-func overviewReadCommands(ctx context.Context, c *caller, _ none) (overviewCommands, error) {
-	failed, more, err := run.FailedSince(ctx, c.api, c.api.Time().Add(-24*time.Hour))
-	if err != nil {
-		return overviewCommands{}, err
-	}
-	rows := operator.Map(failed, func(cmd ssm.Command) overviewCommand {
-		return overviewCommand{ID: cmd.CommandId, Title: cmp.Or(cmd.Comment, cmd.DocumentName), Sent: cmd.RequestedDateTime}
+	items := operator.Map(r.Items, func(item attention.Item) overviewItem {
+		hosts := hostSetOf(item.Hosts, overviewMaxSet)
+		item.Hosts = nil
+		return overviewItem{Item: item, Hosts: hosts}
 	})
-	return overviewCommands{Failed: rows, More: more}, nil
+	return overviewAttention{Items: items, Unchecked: r.Unchecked, Hidden: r.Hidden, Silenced: r.Silenced}, nil
 }

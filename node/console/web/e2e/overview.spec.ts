@@ -56,12 +56,14 @@ test("the overview agrees with the CLI, and links to what needs attention", asyn
   await expect(attention.getByRole("listitem").filter({ hasText: `3 hosts violate ${rule}` })).toContainText("node[14,16-17]");
   await expect(attention.getByRole("link", { name: `20 hosts without current data for ${scans}` })).toBeVisible();
   await expect(attention.getByRole("link", { name: `Association ${state} failed on 1 host` })).toBeVisible();
-  const order = ["Outage", "Severe", "Warning", "Unknown"];
+  const order = ["Outage", "Severe", "Warning", "Unknown", "Notice"];
   const levels = await attention.getByRole("img").evaluateAll((icons) => icons.map((i) => i.ariaLabel as string));
   expect([...new Set(levels)]).toEqual(order.slice(1));
   expect(levels).toEqual(levels.toSorted((a, b) => order.indexOf(a) - order.indexOf(b)));
 
-  const { Fleet: status } = JSON.parse(await admin.run(`${await shownCommand(page)} -o json`));
+  const { Fleet: status, Attention: listed } = JSON.parse(await admin.run(`${await shownCommand(page)} --full -o json`));
+  const titles: string[] = listed.Items.map((item: { Title: string }) => item.Title);
+  await expect(attention.locator("a.title")).toHaveText(titles, { ignoreCase: true });
   await expect(figure(page, "Hosts online")).toHaveText(`${status.PingStatus.Online} of ${status.Nodes}`);
   await expect(figure(page, "Voters reachable")).toHaveText(`${status.Reachable} of ${status.Voters}`);
   const { Hosts: sums } = JSON.parse(await admin.run("fleet patch status -o json"));
@@ -156,35 +158,27 @@ test("the map draws 10,000 hosts, past days are read once, and all clear needs e
     IDs,
     Names: indexes.map((i) => `web${i}`),
     States: { Online: indexes },
-    ReadsAll: true,
   };
   const Tally: OverviewTally = { Compliant: 10_000, NonCompliant: 0, Unknown: 0 };
   const asked: string[] = [];
-  let commandsFail = true;
-  let Sets = {};
-  await page.route("/api/status", async (route) => {
-    const json = await (await route.fetch()).json();
-    await route.fulfill({ json: { ...json, Status: { ...json.Status, Warnings: [] } } });
-  });
+  let attention: object = { Unchecked: [{ Part: "commands", Reason: "try later" }] };
   await page.route("/api/overview.*", (route) => {
     const name = route.request().url().split(".").at(-1) as string;
-    if (name === "commands" && commandsFail)
-      return route.fulfill({ status: 422, json: { Kind: "unavailable", Message: "try later" } });
     if (name === "patchesOn") {
       const ago = asked.push(route.request().postDataJSON().Day);
       const past = { Compliant: 9900 - ago * 600, NonCompliant: ago * 500, Unknown: 100 + ago * 100 };
       return route.fulfill({ contentType: "application/json", body: JSON.stringify(ago > 10 ? null : past) });
     }
     const States = { COMPLIANT: IDs.filter((_, i) => i % 97 !== 5), Critical: IDs.filter((_, i) => i % 97 === 5) };
-    const verdicts = { Today: "2026-03-02", Tally, States, Sets };
-    return route.fulfill({ json: { hosts, patches: verdicts, compliance: verdicts }[name] ?? [] });
+    const verdicts = { Today: "2026-03-02", Tally, States };
+    return route.fulfill({ json: { attention, hosts, patches: verdicts, compliance: verdicts }[name] ?? [] });
   });
 
   await page.goto("/?color=patches");
   await expect(page.getByText("Not checked: commands")).toBeVisible();
   await expect(page.locator("[aria-busy=true]")).toHaveCount(0);
   await expect(page.getByText("All clear")).toHaveCount(0);
-  commandsFail = false;
+  attention = {};
   await page.getByRole("link", { name: "Terminals" }).click();
   await expect(page.locator(".figures")).toHaveCount(0);
   await page.goBack();
@@ -207,15 +201,24 @@ test("the map draws 10,000 hosts, past days are read once, and all clear needs e
   await map.click({ position: { x: 20, y: 2 } });
   await expect(page).toHaveURL(`/hosts/${IDs[3]}`);
 
-  const some = (Count: number, set: string) => ({ Count, Set: set });
-  Object.assign(hosts, { Sets: { ConnectionLost: some(2, "web[7-8]"), Warning: some(1, "web9") }, Warnings: ["DiskFull"] });
-  Sets = { Critical: some(104, ""), Reboot: some(1, "web5") };
+  const item = (Kind: string, Level: string, Title: string, set: string, Remedy = "") => ({
+    Item: { Kind, Level, Title, Remedy },
+    Hosts: { Set: set },
+  });
+  attention = {
+    Items: [
+      item("HostsOffline", "severe", "2 hosts offline", "web[7-8]", "run on the host: fleet doctor"),
+      item("CriticalPatches", "severe", "104 hosts missing critical patches", ""),
+      item("StatusWarning", "severe", "web9: The disk is full", "", "run fleet status on the host for details"),
+      item("RebootNeeded", "warning", "1 host waiting for a reboot", "web5"),
+    ],
+  };
   asked.length = 0;
   await page.goto("/?color=patches");
   await expect(page.locator(".attention li")).toHaveText([
     /^2 hosts offline web\[7-8\].*fleet doctor/,
     /^104 hosts missing critical patches.*Install them$/,
-    /^1 host with warnings web9: The disk is full.*fleet status/,
+    /^web9: The disk is full.*fleet status/,
     /^1 host waiting for a reboot web5 Patch and reboot$/,
   ]);
   await card(page, "Patch trend").scrollIntoViewIfNeeded();

@@ -1,62 +1,45 @@
-import { CircleCheck, CircleHelp, OctagonX, TriangleAlert } from "lucide-preact";
+import { CircleCheck, CircleHelp, Info, OctagonX, TriangleAlert } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { useMay } from "../../api/access";
 import { Message } from "../../ui/Message";
 import { Card } from "../../ui/Page";
 import { Loading, Notice } from "../../ui/states";
 import { number } from "../../ui/text";
 import { useParams } from "../../ui/url";
-import { type Concern, concerns } from "./concerns";
+import { type Concern, concernOf } from "./concerns";
 import type { Sources } from "./sources";
 
 const shownAtFirst = 5;
 
-const icons = {
+const icons: Record<string, ComponentChildren> = {
   outage: <OctagonX role="img" aria-label="Outage" class="bad" />,
-  bad: <OctagonX role="img" aria-label="Severe" class="bad" />,
-  warn: <TriangleAlert role="img" aria-label="Warning" class="warn" />,
-  none: <CircleHelp role="img" aria-label="Unknown" class="none" />,
+  severe: <OctagonX role="img" aria-label="Severe" class="bad" />,
+  warning: <TriangleAlert role="img" aria-label="Warning" class="warn" />,
+  unknown: <CircleHelp role="img" aria-label="Unknown" class="none" />,
+  notice: <Info role="img" aria-label="Notice" class="none" />,
 };
 
-function whyCommandsUnread({ data, problem }: Sources["commands"]): string | undefined {
-  if (problem) return problem.message;
-  if (data?.More && !data.Failed?.length) return "too many sessions failed; run fleet command ls";
-  return undefined;
-}
-
-/** Returns the names of the sources that could not be read, by cause. */
-function unread({ status, hosts, patches, compliance, associations, runs, runbooks, commands }: Sources): [string, string[]][] {
-  const causes = Object.entries({
-    "the fleet's status": status?.Status ? undefined : status?.Problem?.Message,
-    hosts: hosts.problem?.message,
-    patches: patches.problem?.message,
-    rules: compliance.problem?.message,
-    associations: associations.problem?.message,
-    "window runs": runs.problem?.message,
-    runbooks: runbooks.problem?.message,
-    commands: whyCommandsUnread(commands),
-  });
+/** Returns the names of the parts that could not be read, by cause. */
+function unread({ data, problem }: Sources["attention"]): [string, string[]][] {
+  // The data of an earlier call is still shown, but is no longer current.
+  if (problem) return [[problem.message, ["the fleet"]]];
 
   const names = new Map<string, string[]>();
-  for (const [name, cause] of causes) {
-    if (!cause) continue;
-    const others = names.get(cause) ?? [];
-    names.set(cause, [...others, name]);
+  for (const { Part, Reason } of data?.Unchecked ?? []) {
+    const others = names.get(Reason) ?? [];
+    names.set(Reason, [...others, Part]);
   }
   return [...names];
 }
 
-export function Attention({ sources }: { sources: Sources }) {
+export function Attention({ sources: { attention, hosts } }: { sources: Sources }) {
   const [params, setParams] = useParams();
   const showAll = params.has("all");
-  const items = concerns(sources);
+  const { data, loading } = attention;
+  const items = (data?.Items ?? []).map((item) => concernOf(item, hosts.data?.Names ?? []));
   const shown = showAll ? items : items.slice(0, shownAtFirst);
-  const failures = unread(sources);
-
-  // Upcoming windows raise no concerns, so the card does not wait for them.
-  const { status, upcoming: _upcoming, warningTitle: _title, ...checked } = sources;
-  const queries = Object.values(checked);
-  const awaitsStatus = !status && !queries.some((query) => query.problem);
-  const loading = awaitsStatus || queries.some((query) => query.loading);
+  const failures = unread(attention);
+  const hidden = data?.Hidden?.join(", ");
   const allClear = !loading && !items.length && !failures.length;
 
   return (
@@ -86,14 +69,16 @@ export function Attention({ sources }: { sources: Sources }) {
             ))}
           </ul>
         )}
-        {loading && (items.length ? <small class="muted">Still checking…</small> : <Loading />)}
+        {loading && <Loading />}
         {allClear && (
           <div class="all-clear good">
             <CircleCheck />
-            <strong>{sources.hosts.data?.ReadsAll ? "All clear" : "All clear within your roles"}</strong>
+            <strong>{hidden ? "All clear within your roles" : "All clear"}</strong>
             <span class="muted">Hosts, patches, rules, associations, windows, runbooks and commands report no problem.</span>
           </div>
         )}
+        {hidden && <small class="muted">Outside your roles: {hidden}.</small>}
+        {data?.Silenced ? <small class="muted">{number(data.Silenced)} silenced.</small> : null}
       </div>
     </Card>
   );

@@ -1,7 +1,7 @@
+import { useEffect, useRef } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { fleetStatus } from "../../api/status";
 import { useStore } from "../../store";
-import { useWarningTitle } from "../../ui/warnings";
 
 /** Returns the seconds between calls that evaluate every host: a minute for each 1,000 hosts. */
 export function useSlowPoll(): number {
@@ -13,16 +13,24 @@ export function useSlowPoll(): number {
 /** Reads what the overview's cards share. label is the one by which the map groups hosts. */
 export function useSources(label: string) {
   const every = useSlowPoll();
+  const status = useStore(fleetStatus);
+
+  // The list also has what changes quickly, such as offline hosts. An outage must not wait for the next poll.
+  const attention = useQuery("overview.attention", {}, { every: every / 4 });
+  const noQuorum = Boolean(status?.NoQuorum);
+  const lastNoQuorum = useRef(noQuorum);
+  useEffect(() => {
+    if (noQuorum !== lastNoQuorum.current) attention.reload();
+    lastNoQuorum.current = noQuorum;
+  }, [noQuorum]);
+
   return {
-    status: useStore(fleetStatus),
-    warningTitle: useWarningTitle(),
+    status,
+    attention,
     hosts: useQuery("overview.hosts", { Label: label }, { every: 10, keep: true }),
     patches: useQuery("overview.patches", {}, { every }),
     compliance: useQuery("overview.compliance", {}, { every }),
     associations: useQuery("overview.associations", {}, { every }),
-    runs: useQuery("overview.runs", {}, { every: 30 }),
-    runbooks: useQuery("overview.runbooks", {}, { every: 30 }),
-    commands: useQuery("overview.commands", {}, { every: 30 }),
     upcoming: useQuery("overview.upcoming", {}, { every: 30 }),
   };
 }
