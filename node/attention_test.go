@@ -65,7 +65,7 @@ func TestHealthyFleetPassesFullCheckThroughReboots(t *testing.T) {
 					f.t.Fatalf("%s after %s: got %s: %s, want OK", time.Since(start), when, report.Status(), report.Summary())
 				}
 				for _, item := range report.Items {
-					noticed[item.Code] = true
+					noticed[item.WarningCode] = true
 				}
 			}
 		}
@@ -154,7 +154,7 @@ func TestFullCheckHasTheLeadersWarnings(t *testing.T) {
 			report := attention.Check(f.t.Context(), api)
 			api.Close()
 
-			if !slices.ContainsFunc(report.Items, func(item attention.Item) bool { return item.Code == "RolloutWaiting" }) {
+			if !slices.ContainsFunc(report.Items, func(item attention.Item) bool { return item.WarningCode == "RolloutWaiting" }) {
 				f.t.Errorf("%s: got %s, want the warning RolloutWaiting", voter, report.Summary())
 			}
 		}

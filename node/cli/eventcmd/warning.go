@@ -141,7 +141,9 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 func printNewSilence(env *cmdenv.Env, s fleet.Silence, list *fleet.WarningList) {
 	what := display.JoinNonEmpty(" for ", s.Code, s.Subject)
 	fmt.Fprintf(env.Out, "silenced %s until %s\n", display.EscapeCell(what), display.Date(s.Until))
-	if !slices.ContainsFunc(list.Silenced, s.Hides) && !warning.OnlyInFullCheck(s.Code) {
+
+	neverListed := warning.OnlyInFullCheck(s.Code) || s.Code == warning.OneVoter.Code
+	if !neverListed && !slices.ContainsFunc(list.Silenced, s.Hides) {
 		env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
 	}
 }

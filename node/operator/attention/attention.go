@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/nodeset"
 )
 
 // A Level says how urgent an item is.
@@ -64,11 +65,11 @@ type Item struct {
 	Detail string `json:"Detail,omitempty"`
 	Remedy string `json:"Remedy"`
 
-	Subject string        `json:"Subject,omitempty"`
-	Code    string        `json:"Code,omitempty"`  // of the warning by which it can be silenced
-	Hosts   []string      `json:"Hosts,omitempty"` // names
-	ID      string        `json:"Id,omitempty"`    // of the run, or of the newest command
-	Time    fleet.Instant `json:"Time,omitzero"`   // when that was due or sent
+	Subject     string        `json:"Subject,omitempty"`
+	WarningCode string        `json:"WarningCode,omitempty"` // by which it can be silenced
+	Hosts       []string      `json:"Hosts,omitempty"`       // names
+	ID          string        `json:"Id,omitempty"`          // of the run, or of the newest command
+	Time        fleet.Instant `json:"Time,omitzero"`         // when that was due or sent
 }
 
 // A Gap is a part of the fleet that could not be read.
@@ -152,7 +153,7 @@ func (r *Report) addHosts(names []string, item Item) {
 		return
 	}
 	item.Title = operator.Count(len(names), "host") + " " + item.Title
-	item.Hosts = names
+	item.Hosts = slices.SortedFunc(slices.Values(names), nodeset.Compare)
 	r.add(item)
 }
 

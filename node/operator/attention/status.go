@@ -51,7 +51,7 @@ func (r *Report) addStatus(s *fleet.GetStatusResult, readsAll bool) {
 }
 
 func warningItem(w fleet.Warning) Item {
-	item := Item{Kind: StatusWarning, Level: Warning, Title: w.Message, Remedy: w.Remedy, Subject: w.Subject, Code: w.Code}
+	item := Item{Kind: StatusWarning, Level: Warning, Title: w.Message, Remedy: w.Remedy, Subject: w.Subject, WarningCode: w.Code}
 
 	kind, _ := warning.Of(w.Code) // a code of a newer release is its own title
 	if kind.Severity == warning.Critical {
@@ -105,10 +105,10 @@ func (r *Report) addAbsentHosts(absent []fleet.NodeView, now fleet.Instant, sile
 	}
 
 	code, remedy := warning.HostOffline.Code, warning.HostOffline.Remedy
-	r.addHosts(lost, Item{Kind: HostsOffline, Level: Severe, Title: "offline", Code: code, Remedy: remedy})
-	r.addHosts(unheard, Item{Kind: HostsUnheard, Level: Unknown, Title: "not heard from since the voters started", Code: code, Remedy: remedy})
+	r.addHosts(lost, Item{Kind: HostsOffline, Level: Severe, Title: "offline", WarningCode: code, Remedy: remedy})
+	r.addHosts(unheard, Item{Kind: HostsUnheard, Level: Unknown, Title: "not heard from since the voters started", WarningCode: code, Remedy: remedy})
 	r.addHosts(rebooting, Item{
-		Kind: HostsOffline, Level: Notice, Code: code,
+		Kind: HostsOffline, Level: Notice, WarningCode: code,
 		Title:  fmt.Sprintf("offline for less than %.0f minutes", liveness.RebootGrace.Minutes()),
 		Remedy: "if this is not a reboot, " + remedy,
 	})

@@ -69,7 +69,7 @@ func (r *Report) addRun(kind Kind, noun string, run *fleet.ExecutionView, silenc
 	hosts := slices.Concat(run.Failed, run.Offline, run.NotStarted, run.Partial)
 	r.add(Item{
 		Kind: kind, Level: level, Title: w.Message, Detail: run.Reason, Remedy: w.Remedy,
-		Subject: run.Name, Code: w.Code, Hosts: hosts, ID: run.ExecutionId, Time: run.Due,
+		Subject: run.Name, WarningCode: w.Code, Hosts: hosts, ID: run.ExecutionId, Time: run.Due,
 	})
 }
 

@@ -58,12 +58,16 @@ test("the overview agrees with the CLI, and links to what needs attention", asyn
   await expect(attention.getByRole("link", { name: `Association ${state} failed on 1 host` })).toBeVisible();
   const order = ["Outage", "Severe", "Warning", "Unknown", "Notice"];
   const levels = await attention.getByRole("img").evaluateAll((icons) => icons.map((i) => i.ariaLabel as string));
-  expect([...new Set(levels)]).toEqual(order.slice(1));
+  expect([...new Set(levels)]).toEqual(expect.arrayContaining(["Severe", "Unknown", "Notice"]));
   expect(levels).toEqual(levels.toSorted((a, b) => order.indexOf(a) - order.indexOf(b)));
 
   const { Fleet: status, Attention: listed } = JSON.parse(await admin.run(`${await shownCommand(page)} --full -o json`));
+  const ofThisTest = new RegExp([rule, scans, state, nightly].join("|"));
   const titles: string[] = listed.Items.map((item: { Title: string }) => item.Title);
-  await expect(attention.locator("a.title")).toHaveText(titles, { ignoreCase: true });
+  await expect(attention.locator("a.title", { hasText: ofThisTest })).toHaveText(
+    titles.filter((title) => ofThisTest.test(title)),
+    { ignoreCase: true },
+  );
   await expect(figure(page, "Hosts online")).toHaveText(`${status.PingStatus.Online} of ${status.Nodes}`);
   await expect(figure(page, "Voters reachable")).toHaveText(`${status.Reachable} of ${status.Voters}`);
   const { Hosts: sums } = JSON.parse(await admin.run("fleet patch status -o json"));

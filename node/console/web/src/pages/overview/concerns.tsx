@@ -39,7 +39,7 @@ function patchLinks(status: string, text: string, page: "scan" | "plan", hosts: 
 const fixedAt = (href: string, text: string): Links => ({ href, fix: { text, href } });
 
 function linksOf({ Item, Hosts }: OverviewItem, hostNames: readonly string[]): Links {
-  const { Kind, Code = "", Subject = "", Id = "", Title, Remedy } = Item;
+  const { Kind, WarningCode: Code = "", Subject = "", Id = "", Title, Remedy } = Item;
   const remedy = <Message text={Remedy} />;
   const rule = (status?: string) => href(["compliance", Subject], { status });
 
