@@ -140,7 +140,7 @@ func (s *Server) newHandlers() *handlers {
 		OpenCommands:    h.commands.OpenCommands,
 		OwnWarnings:     cfg.Warnings,
 		LeaderWarnings:  cfg.LeaderWarnings,
-		SinceAnswer:     cfg.SinceAnswer,
+		Absence:         cfg.Absence,
 	}
 	return h
 }

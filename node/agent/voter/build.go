@@ -218,7 +218,7 @@ func (v *Voter) buildServers() {
 		Stores:     v.stores,
 		Advisories: v.advisories,
 
-		SinceAnswer:    v.Checks.SinceAnswer,
+		Absence:        v.Checks.Absence,
 		LeaderWarnings: v.leaderWarnings,
 
 		// quorumParts creates the puller and the assigner later, so method values would bind nil.

@@ -86,15 +86,26 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 // voterRestarting reports whether a reboot can explain the warnings about unreachable voters. That
 // includes a voter that is back, because hosts keep warning about it for a while.
 func (h *Handlers) voterRestarting(cluster *clusterview.View) (restarting bool) {
+	if h.Absence == nil {
+		return false
+	}
+
+	restarting = cluster.Seen[h.Self].Starts > 0
 	for _, server := range cluster.Quorum.Servers {
-		switch {
-		case server.Reachable:
-			restarting = restarting || cluster.Seen[server.ID].Starts > 0
-		case !server.Voter || h.SinceAnswer == nil: // it is not known how long this member has been away
+		if !server.Voter || server.ID == h.Self { // this member does not call these regularly
+			if !server.Reachable {
+				return false
+			}
+			continue
+		}
+
+		sinceAnswer, wasAway := h.Absence(server.ID)
+		if !server.Reachable && sinceAnswer >= liveness.RebootGrace {
 			return false
-		case h.SinceAnswer(server.ID) >= liveness.RebootGrace:
-			return false
-		default:
+		}
+
+		// A voter answers calls a moment before its first heartbeat shows that it has started.
+		if !server.Reachable || wasAway || cluster.Seen[server.ID].Starts > 0 {
 			restarting = true
 		}
 	}

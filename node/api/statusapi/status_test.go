@@ -14,19 +14,21 @@ import (
 // A voter counts as restarting only for as long as a reboot takes, even if it keeps sending heartbeats.
 func TestVoterRestarting(t *testing.T) {
 	tests := []struct {
-		name   string
-		away   time.Duration // how long voter b has not answered; 0 if it is reachable
-		starts int           // of voter a
-		want   bool
+		name     string
+		away     time.Duration // how long voter b has not answered; 0 if it is reachable
+		starts   int           // of voter a
+		returned bool          // a voter was away a moment ago
+		want     bool
 	}{
-		{"all is well", 0, 0, false},
-		{"a voter has just gone", time.Minute, 0, true},
-		{"a voter has just returned", 0, 1, true},
-		{"a voter stays away", liveness.RebootGrace, 0, false},
-		{"a voter stays away while another restarts", liveness.RebootGrace, 1, false},
+		{"all is well", 0, 0, false, false},
+		{"a voter has just gone", time.Minute, 0, false, true},
+		{"a voter has just returned", 0, 1, false, true},
+		{"a voter has returned, and sent no heartbeat yet", 0, 0, true, true},
+		{"a voter stays away", liveness.RebootGrace, 0, false, false},
+		{"a voter stays away while another restarts", liveness.RebootGrace, 1, false, false},
 	}
 	for _, tt := range tests {
-		h := &Handlers{SinceAnswer: func(fleet.NodeID) time.Duration { return tt.away }}
+		h := &Handlers{Absence: func(fleet.NodeID) (time.Duration, bool) { return tt.away, tt.returned }}
 		servers := []statewriter.ServerView{{ID: "a", Voter: true, Reachable: true}, {ID: "b", Voter: true, Reachable: tt.away == 0}}
 		view := &clusterview.View{
 			Quorum: statewriter.QuorumView{Servers: servers},

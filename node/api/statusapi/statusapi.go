@@ -31,8 +31,8 @@ type Handlers struct {
 	// LeaderWarnings returns the problems that the leader has detected, unless this host leads. It may be nil.
 	LeaderWarnings func(context.Context) []fleet.Warning
 
-	// SinceAnswer returns how long ago a voter last answered this host. It may be nil.
-	SinceAnswer func(fleet.NodeID) time.Duration
+	// Absence is crosscheck.Checker.Absence. It may be nil.
+	Absence func(fleet.NodeID) (sinceAnswer time.Duration, recent bool)
 
 	surveys coverage.Cache
 }

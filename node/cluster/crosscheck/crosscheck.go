@@ -44,7 +44,7 @@ type Checker struct {
 	recheck  chan struct{}              // requests an immediate clock comparison
 	states   atomic.Pointer[comparison] // latest state comparison; initially nil
 
-	answered sync.Map // by voter, the monotonic time of its last answer; see absence.go
+	contacts sync.Map // the contact of each voter; see absence.go
 
 	confirmed atomic.Bool // see newvoter.go
 	started   time.Time   // monotonic
