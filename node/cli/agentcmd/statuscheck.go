@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
@@ -42,7 +43,7 @@ func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	if hasQuorum {
+	if hasQuorum && !isDiscarded(env.Out) {
 		defer noteLimits(env, c)
 	}
 	return printCheck(env, c, h, h.Status, env.ReasonText(h.Message))
@@ -55,6 +56,18 @@ func noteLimits(env *cmdenv.Env, c *cli.Context) {
 		leftOut = "warnings, " + leftOut
 	}
 	env.Notes([]string{"this check leaves out " + leftOut + "; to include them, add --full"})
+}
+
+// isDiscarded reports whether output goes to the null device. Nobody then reads the line that a note would
+// qualify, and cron would mail the note after every run.
+func isDiscarded(out io.Writer) bool {
+	file, isFile := out.(*os.File)
+	if !isFile {
+		return false
+	}
+	info, err := file.Stat()
+	null, nullErr := os.Stat(os.DevNull)
+	return err == nil && nullErr == nil && os.SameFile(info, null)
 }
 
 // printCheck prints the line of a check, or its value in another format. It returns the exit code for status.
