@@ -2,9 +2,7 @@ package commands
 
 import (
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,18 +34,18 @@ var relaySteps = []step{
 func TestKillTableRelay(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	kills := 1
-	if n, err := strconv.Atoi(os.Getenv("FLEET_KILLS")); err == nil && n > 0 {
-		kills = n
-	}
+	kills := killsPerCell(t, 1)
 	seed := sim.Seed(t)
+
 	var total tally
 	for i, s := range relaySteps {
 		t.Run(s.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				k := &killer{Fleet: sim.NewWith(t, 3, 8, sim.Options{Direct: 3}), step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
+				f := sim.NewWith(t, 3, 8, sim.Options{Direct: 3})
+				k := &killer{Fleet: f, step: s, leader: true, rand: rand.New(rand.NewPCG(seed, uint64(i)))}
 				defer k.StopAll()
 				time.Sleep(time.Minute) // wait until the leader has probed every host
+
 				for round := range kills {
 					k.relayRound(round)
 					if t.Failed() {
@@ -59,13 +57,46 @@ func TestKillTableRelay(t *testing.T) {
 			})
 		})
 	}
+
 	t.Logf("in all: %s", &total)
 }
 
-// relayRound kills one non-voter relay.
+// relayRound kills one non-voter relay, restarts it, and checks the outcome.
 func (k *killer) relayRound(i int) {
 	k.T.Helper()
 	point, powerCut := k.step.points[i%2], k.rand.IntN(2) == 0
+	k.awaitFitRelays()
+
+	struck := k.killFirstRelayAt(point, powerCut)
+	c := k.Client()
+	defer c.Close()
+	var id fleet.CommandID
+	var victim string
+	for try := 0; victim == ""; try++ {
+		var err error
+		id, err = k.TrySend(c)
+		testcheck.NoError(k.T, err)
+		select {
+		case victim = <-struck:
+		case <-time.After(3 * time.Minute):
+			// The leader avoids a failed relay for a while, so all the relays it picks may be voters.
+			k.CheckInvariants(id)
+			if try == 20 {
+				k.T.Fatalf("no non-voter relay reached %s in %d commands, want one", point, try+1)
+			}
+		}
+	}
+	k.finishKill(victim, powerCut)
+
+	time.Sleep(time.Duration(k.rand.IntN(8000)) * time.Millisecond)
+	k.Start(victim)
+	k.AwaitReady(victim)
+
+	k.verdict(id, victim, i, false)
+}
+
+// awaitFitRelays waits until the leader would use any host as a relay.
+func (k *killer) awaitFitRelays() {
 	leader := k.AwaitLeader()
 	k.awaitTime()
 	k.Await(10*time.Minute, "every host is fit to carry", func() bool {
@@ -77,17 +108,25 @@ func (k *killer) relayRound(i int) {
 		}
 		return true
 	})
+}
+
+// killFirstRelayAt arranges that the first non-voter that relays an order is killed at a
+// failpoint. The channel receives its name.
+func (k *killer) killFirstRelayAt(point failpoint.Point, powerCut bool) <-chan string {
 	nodes := k.Running()
-	voter := []string{"n1", "n2", "n3"}
+	voters := []string{"n1", "n2", "n3"}
+	onRelay := k.step.name == "S3" || k.step.name == "S12" // in the other steps, any host may reach the failpoint
 	struck := make(chan string, 1)
 	relay := "" // the first non-voter that accepted an order
+
 	k.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
+		relays := p == failpoint.Relay || p == failpoint.Relayed || p == failpoint.Forward
 		k.mu.Lock()
-		if (p == failpoint.Relay || p == failpoint.Relayed || p == failpoint.Forward) && relay == "" && !slices.Contains(voter, name) {
+		if relays && relay == "" && !slices.Contains(voters, name) {
 			relay = name
 		}
 		victim := relay
-		hit := p == point && victim != "" && (k.step.name != "S3" && k.step.name != "S12" || name == victim)
+		hit := p == point && victim != "" && (!onRelay || name == victim)
 		if hit {
 			relay, point = "-", "" // kill only once
 		}
@@ -95,38 +134,11 @@ func (k *killer) relayRound(i int) {
 		if !hit {
 			return
 		}
+
 		if err := k.TryKill(nodes[victim], victim, powerCut); err != nil {
 			k.T.Error(err)
 		}
 		struck <- victim
 	})
-	c := k.Client()
-	defer c.Close()
-	var id fleet.CommandID
-	var victim string
-	for try := 0; victim == ""; try++ {
-		var err error
-		if id, err = k.TrySend(c); err != nil {
-			k.T.Fatal(err)
-		}
-		select {
-		case victim = <-struck:
-		case <-time.After(3 * time.Minute):
-			// The leader avoids a failed relay for a while, so all the relays it picks may be voters.
-			k.CheckInvariants(id)
-			if try == 20 {
-				k.T.Fatalf("no non-voter relay reached %s", k.step.points[i%2])
-			}
-		}
-	}
-	k.OnFailpoint(nil)
-	k.tally.kills++
-	if powerCut {
-		k.tally.powerCuts++
-	}
-	k.Reap(victim)
-	time.Sleep(time.Duration(k.rand.IntN(8000)) * time.Millisecond)
-	k.Start(victim)
-	k.AwaitReady(victim)
-	k.verdict(id, victim, i, false)
+	return struck
 }

@@ -52,10 +52,12 @@ type step struct {
 
 var steps = []step{
 	{"S1", [2]failpoint.Point{failpoint.Propose, failpoint.Committed}, [2]bool{true, true}, [2]fate{runsOnce, runsOnce}},
-	{"S2", [2]failpoint.Point{failpoint.Dispatch, failpoint.Dispatch}, [2]bool{true, true}, [2]fate{byJournal, byJournal}}, // fires for any target
+	// Dispatch fires for any target.
+	{"S2", [2]failpoint.Point{failpoint.Dispatch, failpoint.Dispatch}, [2]bool{true, true}, [2]fate{byJournal, byJournal}},
 	{"S4", [2]failpoint.Point{failpoint.Arrived, failpoint.Arrived}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
 	{"S5", [2]failpoint.Point{failpoint.Accept, failpoint.Accepted}, [2]bool{}, [2]fate{runsOnce, runsOnce}},
-	{"S6", [2]failpoint.Point{failpoint.Answer, failpoint.Heard}, [2]bool{false, true}, [2]fate{byJournal, byJournal}}, // the command may have started before the kill
+	// The command may have started before the kill.
+	{"S6", [2]failpoint.Point{failpoint.Answer, failpoint.Heard}, [2]bool{false, true}, [2]fate{byJournal, byJournal}},
 	{"S7", [2]failpoint.Point{failpoint.Start, failpoint.Started}, [2]bool{}, [2]fate{runsOnce, interrupted}},
 	{"S8", [2]failpoint.Point{failpoint.Exec, failpoint.Runs}, [2]bool{}, [2]fate{interrupted, interrupted}},
 	{"S9", [2]failpoint.Point{failpoint.Exited, failpoint.Exited}, [2]bool{}, [2]fate{interrupted, interrupted}},
@@ -72,31 +74,44 @@ const (
 	otherHost = "n5"
 )
 
+// killsPerCell returns FLEET_KILLS, or byDefault if that is not set.
+func killsPerCell(t *testing.T, byDefault int) int {
+	t.Helper()
+	v := os.Getenv("FLEET_KILLS")
+	if v == "" {
+		return byDefault
+	}
+
+	kills, err := strconv.Atoi(v)
+	if err != nil || kills < 1 {
+		t.Fatalf("FLEET_KILLS is %q, want a positive number", v)
+	}
+	return kills
+}
+
 // TestKillTable kills FLEET_KILLS hosts (default 2) for each cell of the table. FLEET_SEED
 // repeats the schedule of an earlier run.
 func TestKillTable(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	kills := 2
-	if v := os.Getenv("FLEET_KILLS"); v != "" {
-		var err error
-		if kills, err = strconv.Atoi(v); err != nil || kills < 1 {
-			t.Fatalf("FLEET_KILLS=%q is not a valid count", v)
-		}
-	}
+	kills := killsPerCell(t, 2)
 	seed := sim.Seed(t)
-	var total tally
+
 	for _, p := range failpoint.All {
 		if !slices.ContainsFunc(slices.Concat(steps, relaySteps), func(s step) bool { return slices.Contains(s.points[:], p) }) {
-			t.Errorf("no cell of the table kills a host at %s", p)
+			t.Errorf("no cell of the table kills a host at %s, want one for every failpoint", p)
 		}
 	}
+
+	var total tally
 	for i, s := range steps {
 		for j, victim := range []string{"leader", "agent"} {
 			t.Run(s.name+"/"+victim, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					k := &killer{Fleet: sim.New(t, 3, 2), step: s, leader: victim == "leader", rand: rand.New(rand.NewPCG(seed, uint64(i*2+j)))}
+					random := rand.New(rand.NewPCG(seed, uint64(i*2+j)))
+					k := &killer{Fleet: sim.New(t, 3, 2), step: s, leader: victim == "leader", rand: random}
 					defer k.StopAll()
+
 					for round := range kills {
 						k.round(round)
 						if t.Failed() {
@@ -109,6 +124,7 @@ func TestKillTable(t *testing.T) {
 			})
 		}
 	}
+
 	t.Logf("in all: %s", &total)
 }
 
@@ -142,7 +158,7 @@ func (a *tally) String() string {
 		states = append(states, fmt.Sprintf("%d %s", n, s))
 	}
 	slices.Sort(states)
-	return fmt.Sprintf("%d kills (%d of them power cuts), %d commands, %d double runs, %d rows without an end; who was ended says %s",
+	return fmt.Sprintf("%d kills (%d of them power cuts), %d commands, %d double runs, %d unfinished invocations; on killed hosts: %s",
 		a.kills, a.powerCuts, a.commands, a.doubles, a.open, strings.Join(states, ", "))
 }
 
@@ -157,7 +173,7 @@ type killer struct {
 	mu sync.Mutex // guards what a failpoint hook shares between hosts
 }
 
-// round runs one iteration of the test, which kills one host.
+// round sends a command, kills one host at the step's failpoint, restarts it, and checks the outcome.
 func (k *killer) round(i int) {
 	k.T.Helper()
 	point, onLeader := k.step.points[i%2], k.step.onLeader[i%2]
@@ -165,6 +181,7 @@ func (k *killer) round(i int) {
 	late := !k.leader && k.step.agent[i%2] == runsOnce && i%4 >= 2 // restart the host only after the command has ended
 	leader := k.AwaitLeader()
 	k.awaitTime()
+
 	watched, victim := theHost, theHost
 	if onLeader {
 		watched = leader
@@ -172,12 +189,14 @@ func (k *killer) round(i int) {
 	if k.leader {
 		victim = leader
 	}
+
 	k.SetRunTime(0)
 	if k.step.name == "cancel" {
 		k.SetRunTime(50 * time.Second)
 	}
 	before := k.commands(leader)
 
+	// The hook kills the victim when the watched host reaches the failpoint.
 	struck := make(chan fleet.CommandID, 1)
 	skip := 0 // in S2, any of the deliveries may be the one to the target
 	if point == failpoint.Dispatch {
@@ -194,22 +213,25 @@ func (k *killer) round(i int) {
 		if !hit {
 			return
 		}
+
 		if err := k.TryKill(dying, victim, powerCut && point != failpoint.Forgotten); err != nil {
 			k.T.Error(err)
 		}
 		struck <- id
 	}
+
+	// Take the command as far as the step.
 	if k.step.name != "S15" {
 		k.OnFailpoint(strike)
 	}
 	id := k.order(i, leader)
 	switch k.step.name {
 	case "cancel":
-		k.Await(10*time.Minute, "it runs", func() bool { return slices.Contains(k.FailpointsReached(id, theHost), failpoint.Runs) })
+		k.Await(10*time.Minute, "it runs", func() bool {
+			return slices.Contains(k.FailpointsReached(id, theHost), failpoint.Runs)
+		})
 		c := k.Client()
-		if err := cancelCommand(k.Fleet, c, id); err != nil {
-			k.T.Fatal(err)
-		}
+		testcheck.NoError(k.T, cancelCommand(k.Fleet, c, id))
 		c.Close()
 	case "S15":
 		k.CheckInvariants(id)
@@ -219,17 +241,14 @@ func (k *killer) round(i int) {
 		k.Start(theHost)
 		dying = k.Nodes[victim]
 	}
+
 	select {
 	case <-struck:
 	case <-time.After(2 * time.Hour):
-		k.T.Fatalf("%s was not reached", point)
+		k.T.Fatalf("%s did not reach %s in 2h, want a kill there", watched, point)
 	}
-	k.OnFailpoint(nil)
-	k.tally.kills++
-	if powerCut {
-		k.tally.powerCuts++
-	}
-	k.Reap(victim)
+	k.finishKill(victim, powerCut)
+
 	rest := time.Duration(k.rand.IntN(8000)) * time.Millisecond
 	if late {
 		rest = 3 * time.Minute
@@ -237,18 +256,30 @@ func (k *killer) round(i int) {
 	time.Sleep(rest)
 	k.Start(victim)
 	k.AwaitReady(victim)
-	now := k.AwaitLeader()
+
+	newLeader := k.AwaitLeader()
 	if id == "" { // the client got no definite response
-		id = k.only(before, now)
+		id = k.only(before, newLeader)
 	}
 	k.verdict(id, victim, i, late)
 	k.replay(id)
-	if got := k.only(before, now); got != id {
+	if got := k.only(before, newLeader); got != id {
 		k.T.Errorf("the request created %s, but the client got %s", got, id)
 	}
 }
 
-// awaitTime waits until the host knows the time of the fleet.
+// finishKill counts a kill, and waits until its victim has stopped.
+func (k *killer) finishKill(victim string, powerCut bool) {
+	k.T.Helper()
+	k.OnFailpoint(nil)
+	k.tally.kills++
+	if powerCut {
+		k.tally.powerCuts++
+	}
+	k.Reap(victim)
+}
+
+// awaitTime waits until every host knows the time of the fleet.
 func (k *killer) awaitTime() {
 	k.Await(10*time.Minute, "the time of the fleet", func() bool {
 		for _, n := range k.Nodes {
@@ -269,24 +300,23 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 		c := k.Client()
 		defer c.Close()
 		id, err := k.TrySend(c)
-		if err != nil {
-			k.T.Fatal(err)
-		}
+		testcheck.NoError(k.T, err)
 		return id
 	}
+
 	content, _, _ := document.Builtin("AWS-RunShellScript")
 	body, err := json.Marshal(ssm.SendCommandRequest{
 		DocumentName: "AWS-RunShellScript", DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
-		Targets: []ssm.Target{{Key: "InstanceIds", Values: []string{"*"}}}, Parameters: map[string][]string{"commands": {"true"}, "executionTimeout": {"60"}},
+		Targets:        []ssm.Target{{Key: "InstanceIds", Values: []string{"*"}}},
+		Parameters:     map[string][]string{"commands": {"true"}, "executionTimeout": {"60"}},
 		MaxConcurrency: "100%", MaxErrors: "100%", TimeoutSeconds: 60,
 	})
-	if err != nil {
-		k.T.Fatal(err)
-	}
+	testcheck.NoError(k.T, err)
 	proof := identity.SignProof(k.Credential.Key, identity.Proof{
 		Fleet: k.Credential.Fleet, Operator: k.Credential.Operator, Key: k.Credential.Key.Public().ID(), Operation: "SendCommand",
 		Body: fleet.Sum(body), Nonce: [16]byte{byte(i), byte(k.rand.Uint32())}, NotAfter: time.Now().Add(identity.ProofLifetime).UnixNano(),
 	})
+
 	ask := func(name string) (fleet.CommandID, error) {
 		ctx, cancel := context.WithTimeout(k.T.Context(), 20*time.Second)
 		defer cancel()
@@ -298,25 +328,26 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 		err = json.Unmarshal(answer, &sent)
 		return fleet.CommandID(sent.Command.CommandId), err
 	}
+
 	first, err := ask(leader)
 	if !k.leader {
-		if err != nil {
-			k.T.Fatal(err)
-		}
+		testcheck.NoError(k.T, err)
 		return first
 	}
+
 	switch kind := fleet.KindOf(err); {
 	case err == nil: // a real network would not have delivered this response
 	case kind == fleet.Unknown, kind == fleet.Unavailable, kind == fleet.NoQuorum, kind == fleet.NotLeader:
 	default:
 		k.T.Errorf("call to a killed leader returned %v, want an unknown outcome", err)
 	}
+
 	second, err := ask(k.AwaitLeaderOtherThan(leader))
 	if err != nil {
-		k.T.Fatalf("the same request again: %v", err)
+		k.T.Fatalf("the same request to the next leader: got %v, want success", err)
 	}
 	if first != "" && second != first && k.step.points[i%2] == failpoint.Committed {
-		k.T.Errorf("a committed request was answered %s and then %s", first, second)
+		k.T.Errorf("a committed request was answered %s and then %s, want the same command", first, second)
 	}
 	return second
 }
@@ -334,15 +365,16 @@ func (k *killer) commands(name string) map[fleet.CommandID]bool {
 // have been pruned.
 func (k *killer) only(before map[fleet.CommandID]bool, name string) (id fleet.CommandID) {
 	k.T.Helper()
-	came := 0
+	created := 0
 	for c := range k.commands(name) {
 		if !before[c] {
 			id = c
-			came++
+			created++
 		}
 	}
-	if came != 1 {
-		k.T.Fatalf("one request created %d commands", came)
+
+	if created != 1 {
+		k.T.Fatalf("one request created %d commands, want 1", created)
 	}
 	return id
 }
@@ -353,22 +385,24 @@ func (k *killer) verdict(id fleet.CommandID, victim string, round int, late bool
 	_, states := k.AwaitCommand(id)
 	k.tally.commands++
 	if len(states) != len(k.Hosts) {
-		k.T.Errorf("%s has %d rows for %d targets", id, len(states), len(k.Hosts))
+		k.T.Errorf("%s has %d rows, want %d", id, len(states), len(k.Hosts))
 	}
+
 	for name, s := range states {
 		runs := k.TimesRun(id, name)
 		if runs > 1 {
 			k.tally.doubles++
-			k.T.Errorf("%s ran %d times on %s", id, runs, name)
+			k.T.Errorf("%s ran %d times on %s, want at most once", id, runs, name)
 		}
 		if !s.Final() {
 			k.tally.open++
-			k.T.Errorf("%s on %s is stuck in %s", id, name, s)
+			k.T.Errorf("%s is %s on %s, want a final state", id, s, name)
 		}
+
 		want := k.wanted(name, victim, id, round, late)
 		if !slices.Contains(want, outcome{s, runs}) {
-			k.T.Errorf("%s on %s, which was%s killed: %s and %d runs, want one of %v (failpoints reached: %v)",
-				id, name, map[bool]string{false: " not"}[name == victim], s, runs, want, k.FailpointsReached(id, name))
+			k.T.Errorf("%s on %s (%s was killed): %s and %d runs, want one of %v (failpoints reached: %v)",
+				id, name, victim, s, runs, want, k.FailpointsReached(id, name))
 		}
 	}
 	k.tally.count(states[victim], 1)
@@ -388,6 +422,7 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 	if name == victim {
 		e = k.JournalAtKill(id, name)
 	}
+
 	f := byJournal
 	switch {
 	case name != victim && k.step.name == "cancel":
@@ -397,6 +432,7 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 	case !k.leader:
 		f = k.step.agent[round%2]
 	}
+
 	if f == byJournal {
 		switch {
 		case e.Finished != nil:
@@ -407,8 +443,9 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 			f = interrupted
 		}
 	}
+
 	switch {
-	case f == cancelled || f == kept && k.step.name == "cancel":
+	case f == cancelled, f == kept && k.step.name == "cancel":
 		return wasCancelled
 	case f == interrupted:
 		return []outcome{{fleet.Interrupted, 0}, {fleet.Interrupted, 1}}
@@ -423,24 +460,27 @@ func (k *killer) wanted(name, victim string, id fleet.CommandID, round int, late
 func (k *killer) replay(id fleet.CommandID) {
 	k.T.Helper()
 	n, key := k.Nodes[theHost], journal.Key{Command: id, Attempt: 1}
-	k.Await(10*time.Minute, "the host has done with it", func() bool {
+	k.Await(10*time.Minute, "the host has finished the command", func() bool {
 		e, ok := n.Commands.Journal.Lookup(key)
 		return !ok || e.Finished != nil
 	})
+
 	e, ok := n.Commands.Journal.Lookup(key)
 	store := k.Nodes[k.AwaitLeader()].Voter().Store()
 	cmd := store.Command(id)
 	if !ok || e.Ticket == nil {
 		return // the command never arrived, or expired and was pruned
 	}
+
 	runs := k.TimesRun(id, theHost)
 	a, err := n.Commands.Deliver(k.T.Context(), runcmd.Delivery{
 		Ticket: e.Ticket, Index: e.Index, Path: ticket.NewTree(cmd.Targets).Path(int(e.Index)),
 		Document: store.Content(cmd.Document), DocumentName: cmd.DocumentName, Parameters: cmd.Parameters,
 	})
 	if err != nil || a.State != runcmd.Done {
-		k.T.Errorf("the same ticket again: %+v, %v", a, err)
+		k.T.Errorf("the same ticket again: got %+v, %v; want Done", a, err)
 	}
+
 	time.Sleep(sim.RunTime + time.Second)
 	if now := k.TimesRun(id, theHost); now != runs {
 		k.T.Errorf("after replaying the ticket: %d runs, want %d", now, runs)
