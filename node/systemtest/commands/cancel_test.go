@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"fleet/node/api/client"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/ssm"
 )
 
+// cancelCommand cancels a command on the named hosts, or by default on all its targets.
 func cancelCommand(f *sim.Fleet, c *client.Client, id fleet.CommandID, names ...string) error {
 	req := ssm.CancelCommandRequest{CommandId: string(id)}
 	for _, name := range names {
@@ -24,25 +24,27 @@ func cancelCommand(f *sim.Fleet, c *client.Client, id fleet.CommandID, names ...
 	return c.Call(f.T.Context(), "CancelCommand", req, nil)
 }
 
-func inSimulation(t *testing.T, voters, agents int, f func(t *testing.T, b *sim.Fleet, c *client.Client)) {
+// inSimulation is like sim.Run, and also connects as the administrator.
+func inSimulation(t *testing.T, voters, agents int, test func(t *testing.T, f *sim.Fleet, c *client.Client)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		b := sim.New(t, voters, agents)
-		defer b.StopAll()
-		c := b.Client()
+	sim.Run(t, voters, agents, sim.Options{}, func(f *sim.Fleet) {
+		c := f.Client()
 		defer c.Close()
-		f(t, b, c)
+		test(f.T, f, c)
 	})
 }
 
+// A running command is canceled on one host, and then on all. It ends at once, a watcher sees both
+// stages of the cancel, and repeating the cancel does no harm.
 func TestCancelARunningCommand(t *testing.T) {
 	t.Parallel()
 	inSimulation(t, 3, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
 		id := f.SendAndAwaitRunning(c, "n1", "n2", "n3", "n4", "n5")
+
 		watched := make(chan map[string]bool, 1)
 		go func() {
 			seen := map[string]bool{}
-			if err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id}, func(e fleet.WatchEvent) error {
+			err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id}, func(e fleet.WatchEvent) error {
 				if e.Command != nil {
 					seen[e.Command.Status] = true
 				}
@@ -50,40 +52,41 @@ func TestCancelARunningCommand(t *testing.T) {
 					seen["of a host: "+e.Invocation.Status] = true
 				}
 				return nil
-			}); err != nil {
-				t.Error(err)
+			})
+			if err != nil {
+				t.Errorf("the watch failed with %v, want it to end with the command", err)
 			}
 			watched <- seen
 		}()
 		time.Sleep(time.Second)
+
 		begin := time.Now()
-		if err := cancelCommand(f, c, id, "n4"); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cancelCommand(f, c, id, "n4"))
 		f.Await(10*time.Minute, "it has ended on one host", func() bool { return f.Invocation(id, "n4").State == fleet.Cancelled })
 		if s := f.Invocation(id, "n5").State; s != fleet.InProgress {
-			t.Errorf("state on the host that was not canceled: %s", s)
+			t.Errorf("the host that was not canceled is %s, want InProgress", s)
 		}
+
 		for range 2 {
-			if err := cancelCommand(f, c, id); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, cancelCommand(f, c, id))
 		}
 		counts := f.CheckInvariants(id)
-		if counts[fleet.Cancelled] != 5 || time.Since(begin) > 10*time.Second {
-			t.Errorf("after %s: %v", time.Since(begin), counts)
+		if took := time.Since(begin); counts[fleet.Cancelled] != 5 || took > 10*time.Second {
+			t.Errorf("got %v after %s, want 5 Cancelled within 10s", counts, took)
 		}
 		if err := cancelCommand(f, c, id); err != nil {
-			t.Errorf("cancelled after its end: %v", err)
+			t.Errorf("canceling a command that has ended: got %v, want success", err)
 		}
+
 		seen := <-watched
 		for _, want := range []string{"Cancelling", "Cancelled", "of a host: Cancelling", "of a host: Cancelled"} {
 			if !seen[want] {
-				t.Errorf("the watcher saw %v, missing %s", seen, want)
+				t.Errorf("the watcher saw %v, want %q too", seen, want)
 			}
 		}
+
 		if err := cancelCommand(f, c, "00000000-0000-4000-8000-000000000000"); fleet.KindOf(err) != fleet.NotFound {
-			t.Errorf("canceling an unknown command: %v", err)
+			t.Errorf("canceling an unknown command: got %v, want NotFound", err)
 		}
 	})
 }
@@ -96,16 +99,20 @@ func TestCancelBeforeDelivery(t *testing.T) {
 	inSimulation(t, 1, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
 		f.Crash("n3")
 		id := f.SendAndAwaitRunning(c, "n1", "n2")
-		if err := cancelCommand(f, c, id); err != nil {
-			t.Fatal(err)
-		}
+
+		testcheck.NoError(t, cancelCommand(f, c, id))
 		f.Await(10*time.Minute, "it is being cancelled", func() bool { return f.Invocation(id, "n3").State == fleet.CancelPending })
 		time.Sleep(5 * time.Second)
 		f.Start("n3")
-		counts := f.CheckInvariants(id)
-		row := f.Invocation(id, "n3")
-		if counts[fleet.Cancelled] != 3 || f.TimesRun(id, "n3") != 0 || len(row.Signature) == 0 {
-			t.Errorf("%v; the offline host ran it %d times, row %+v", counts, f.TimesRun(id, "n3"), row)
+
+		if counts := f.CheckInvariants(id); counts[fleet.Cancelled] != 3 {
+			t.Errorf("got %v, want 3 Cancelled", counts)
+		}
+		if runs := f.TimesRun(id, "n3"); runs != 0 {
+			t.Errorf("the host that was down ran it %d times, want 0", runs)
+		}
+		if row := f.Invocation(id, "n3"); len(row.Signature) == 0 {
+			t.Errorf("the host that was down has the row %+v, want one that it signed", row)
 		}
 	})
 }
@@ -115,12 +122,13 @@ func TestCancelBeforeDelivery(t *testing.T) {
 func TestCancelOfALostHost(t *testing.T) {
 	t.Parallel()
 	inSimulation(t, 1, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
+		// n3 never gets the command. n2 is cut off while it runs it.
 		f.Net.Isolate(f.Hosts["n3"])
 		id := f.SendAndAwaitRunning(c, "n1", "n2")
 		f.Net.Isolate(f.Hosts["n2"])
-		if err := cancelCommand(f, c, id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cancelCommand(f, c, id))
+
+		// Note when each of the two ends.
 		cmd := f.Nodes["n1"].Voter().Store().Command(id)
 		at := map[string]time.Time{}
 		for !f.Invocation(id, "n2").State.Final() || !f.Invocation(id, "n3").State.Final() {
@@ -128,22 +136,28 @@ func TestCancelOfALostHost(t *testing.T) {
 				if s := f.Invocation(id, name).State; s.Final() && at[name].IsZero() {
 					at[name] = time.Now()
 				} else if !s.Final() && !s.Cancelling() {
-					t.Fatalf("%s is %s", name, s)
+					t.Fatalf("%s is %s, want Cancelling until it ends", name, s)
 				}
 			}
 			if time.Since(time.Unix(0, cmd.Expires)) > 10*time.Minute {
-				t.Fatal("the command did not end")
+				t.Fatal("the command is still open 10m after it expired, want it ended")
 			}
 			time.Sleep(time.Second)
 		}
 		if at["n2"].IsZero() {
 			at["n2"] = time.Now()
 		}
-		if s, early := f.Invocation(id, "n3").State, at["n3"].Before(time.Unix(0, cmd.NotAfter).Add(dispatch.Skew)); s != fleet.Cancelled || early {
-			t.Errorf("the host that never had it is %s after %s", s, at["n3"].Sub(time.Unix(0, cmd.Created)))
+
+		created := time.Unix(0, cmd.Created)
+		startBy := time.Unix(0, cmd.NotAfter).Add(dispatch.Skew)
+		if s := f.Invocation(id, "n3").State; s != fleet.Cancelled || at["n3"].Before(startBy) {
+			t.Errorf("the host that never had it is %s after %s, want Cancelled after at least %s",
+				s, at["n3"].Sub(created), startBy.Sub(created))
 		}
-		if s, early := f.Invocation(id, "n2").State, at["n2"].Before(time.Unix(0, cmd.Expires).Add(dispatch.Skew)); s != fleet.DeliveryTimedOut || early {
-			t.Errorf("the host that had it is %s after %s", s, at["n2"].Sub(time.Unix(0, cmd.Created)))
+		expiry := time.Unix(0, cmd.Expires).Add(dispatch.Skew)
+		if s := f.Invocation(id, "n2").State; s != fleet.DeliveryTimedOut || at["n2"].Before(expiry) {
+			t.Errorf("the host that had it is %s after %s, want DeliveryTimedOut after at least %s",
+				s, at["n2"].Sub(created), expiry.Sub(created))
 		}
 		f.Net.HealAll()
 	})
@@ -155,20 +169,20 @@ func TestCancelAndTheLeaderIsLost(t *testing.T) {
 	inSimulation(t, 3, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
 		id := f.SendAndAwaitRunning(c, "n4", "n5")
 		leader := f.AwaitLeader()
+
 		// Isolate the host until the leader is gone, so that the cancel arrives neither directly nor
 		// through another voter.
 		f.Net.Isolate(f.Hosts["n5"])
-		if err := cancelCommand(f, c, id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cancelCommand(f, c, id))
 		f.Crash(leader)
 		f.Net.HealAll()
 		f.AwaitLeaderOtherThan(leader)
 		f.Start(leader)
+
 		_, states := f.AwaitCommand(id)
 		for name, s := range states {
 			if name != leader && s != fleet.Cancelled {
-				t.Errorf("%s is %s", name, s)
+				t.Errorf("%s is %s, want Cancelled", name, s)
 			}
 		}
 		f.CheckInvariants(id)
@@ -181,12 +195,12 @@ func TestCancelWhileAHostIsDown(t *testing.T) {
 	t.Parallel()
 	inSimulation(t, 1, 2, func(t *testing.T, f *sim.Fleet, c *client.Client) {
 		id := f.SendAndAwaitRunning(c, "n1", "n2", "n3")
+
 		f.Crash("n2")
-		if err := cancelCommand(f, c, id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cancelCommand(f, c, id))
 		time.Sleep(3 * time.Second)
 		f.Start("n2")
+
 		_, states := f.AwaitCommand(id)
 		want := map[string]fleet.InvocationState{"n1": fleet.Cancelled, "n2": fleet.Interrupted, "n3": fleet.Cancelled}
 		for name, s := range want {
@@ -211,11 +225,15 @@ func TestCancelUnderFaults(t *testing.T) {
 			id := f.Send(c)
 			f.Net.SetLoss(0.2)
 			time.Sleep(time.Duration(rand.N(4000)) * time.Millisecond)
+
+			// Even rounds cancel on every host, and odd rounds on two.
 			agent := fmt.Sprintf("n%d", 4+rand.N(3))
 			some := []string{agent, "n1"}
 			if round%2 == 0 {
 				some = nil
 			}
+
+			// Isolate the agent, choose it or the leader for a crash after the cancel, or do neither.
 			disturbed := ""
 			switch rand.N(4) {
 			case 0:
@@ -225,16 +243,19 @@ func TestCancelUnderFaults(t *testing.T) {
 			case 2:
 				disturbed = f.AwaitLeader()
 			}
-			ctx, give := context.WithTimeout(t.Context(), time.Minute)
+
+			ctx, stopRetrying := context.WithTimeout(t.Context(), time.Minute)
 			for cancelCommand(f, c, id, some...) != nil && ctx.Err() == nil {
 				time.Sleep(time.Second)
 			}
-			give()
+			stopRetrying()
+
 			if disturbed != "" {
 				time.Sleep(time.Duration(rand.N(500)) * time.Millisecond)
 				f.Crash(disturbed)
 			}
 			time.Sleep(time.Duration(rand.N(8000)) * time.Millisecond)
+
 			f.Net.SetLoss(0)
 			f.Net.HealAll()
 			if disturbed != "" {
@@ -246,9 +267,10 @@ func TestCancelUnderFaults(t *testing.T) {
 			}
 			c.Close()
 		}
+
 		t.Log(seen)
 		if seen[fleet.Cancelled] == 0 || seen[fleet.Success] == 0 {
-			t.Errorf("the faults produced too few distinct outcomes: %v", seen)
+			t.Errorf("got the outcomes %v, want both Cancelled and Success among them", seen)
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"fleet/node/ssm"
 )
 
+// A command runs on every host of a healthy fleet, and a watcher gets the output of each.
 func TestCommandOnEveryHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -23,10 +24,11 @@ func TestCommandOnEveryHost(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
+
 		id := f.Send(c)
 		var last fleet.CommandEvent
 		outputs := map[string]string{}
-		if err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id, Output: true}, func(e fleet.WatchEvent) error {
+		err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id, Output: true}, func(e fleet.WatchEvent) error {
 			if e.Command != nil {
 				last = *e.Command
 			}
@@ -34,9 +36,9 @@ func TestCommandOnEveryHost(t *testing.T) {
 				outputs[e.Invocation.Name] = e.Invocation.Stdout.Text
 			}
 			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
+		})
+		testcheck.NoError(t, err)
+
 		if last.SuccessCount != 5 || !last.Ended {
 			t.Errorf("last event %+v, want 5 successes", last)
 		}
@@ -49,7 +51,8 @@ func TestCommandOnEveryHost(t *testing.T) {
 	})
 }
 
-// TestLeaderFailover crashes and isolates leaders in the middle of commands.
+// TestLeaderFailover crashes and isolates leaders in the middle of commands. Each command must
+// still end on every host, and run there at most once.
 func TestLeaderFailover(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -65,21 +68,25 @@ func TestLeaderFailover(t *testing.T) {
 		f.Net.Partition(append(left, f.OperatorHost), right)
 		return f.Net.HealAll
 	}}
+
 	for _, tc := range append(sim.LeaderFaults(), alone) {
 		t.Run(tc.Name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := sim.New(t, 3, 2)
 				defer f.StopAll()
+
 				for round := range 3 {
 					// Pick a random point in the command's lifecycle: before delivery, while it runs, or while
 					// results arrive.
 					c := f.Client()
 					id := f.Send(c)
 					time.Sleep(time.Duration(rand.N(2500)) * time.Millisecond)
+
 					leader := f.AwaitLeader()
 					heal := tc.Disturb(f, leader)
 					time.Sleep(time.Duration(5+rand.N(10)) * time.Second)
 					heal()
+
 					f.AwaitLeader()
 					counts := f.CheckInvariants(id)
 					t.Logf("round %d: %v", round, counts)
@@ -99,6 +106,7 @@ func TestAgentCrashes(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
+
 		seen := map[fleet.InvocationState]int{}
 		for range 12 {
 			id := f.Send(c)
@@ -110,6 +118,7 @@ func TestAgentCrashes(t *testing.T) {
 				seen[s] += n
 			}
 		}
+
 		t.Log(seen)
 		if seen[fleet.Interrupted] == 0 {
 			t.Error("no run was interrupted in 12 crashes, so the test did not exercise recovery")
@@ -117,41 +126,39 @@ func TestAgentCrashes(t *testing.T) {
 	})
 }
 
-// TestRepeatedRequestIsAnsweredOnce sends one signed request to every voter.
+// TestRepeatedRequestIsAnsweredOnce sends one signed request to every voter, twice. It must
+// create only one command.
 func TestRepeatedRequestIsAnsweredOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 0)
 		defer f.StopAll()
+
 		content, _, _ := document.Builtin("AWS-RunShellScript")
 		body, err := json.Marshal(ssm.SendCommandRequest{
 			DocumentName: "AWS-RunShellScript", DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
 			Targets: []ssm.Target{{Key: "InstanceIds", Values: []string{"*"}}}, Parameters: map[string][]string{"commands": {"true"}},
 			MaxConcurrency: "100%", MaxErrors: "100%",
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		proof := identity.SignProof(f.Credential.Key, identity.Proof{
 			Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Key: f.Credential.Key.Public().ID(), Operation: "SendCommand",
 			Body: fleet.Sum(body), Nonce: [16]byte{1}, NotAfter: time.Now().Add(5 * time.Minute).UnixNano(),
 		})
+
 		ids := map[string]bool{}
 		for range 2 {
 			for _, n := range f.Nodes {
 				answer, err := n.Voter().Control.Mutate(t.Context(), "SendCommand", body, proof)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, err)
 				var sent ssm.SendCommandResult
-				if err := json.Unmarshal(answer, &sent); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, json.Unmarshal(answer, &sent))
 				ids[sent.Command.CommandId] = true
 			}
 		}
+
 		if len(ids) != 1 {
-			t.Errorf("one signed request became %d commands: %v", len(ids), ids)
+			t.Errorf("one signed request became the commands %v, want one", ids)
 		}
 		for id := range ids {
 			f.CheckInvariants(fleet.CommandID(id))

@@ -42,10 +42,10 @@ func TestDeliveryAfterALongElection(t *testing.T) {
 
 		f.CheckInvariants(id)
 		if _, states := f.AwaitCommand(id); states["n4"] != fleet.Success {
-			t.Errorf("the host that was online ended as %s", states["n4"])
+			t.Errorf("the host that was online ended as %s, want Success", states["n4"])
 		}
 		if points := f.FailpointsReached(id, "n5"); len(points) > 0 {
-			t.Errorf("the host that was offline received the command: %v", points)
+			t.Errorf("the host that was offline reached %v, want no delivery", points)
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"fleet/node/sim"
 )
 
-// TestTreeOfWholeNodes sends a command through relays over real TLS and HTTP/2. Offline hosts
-// must not be lost, and a host that only the relays cannot reach must still get it.
+// TestTreeOfWholeNodes sends a command through relays over real TLS and HTTP/2, first to a
+// healthy fleet and then with eight hosts down. Every host that is up must run it.
 func TestTreeOfWholeNodes(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
@@ -37,22 +37,26 @@ func TestTreeOfWholeNodes(t *testing.T) {
 			before := carried()
 			id := f.Send(c)
 			cmd, _ := f.AwaitCommand(id)
+
 			if got := f.CheckInvariants(id); got[fleet.Success] != hosts-dead {
 				t.Errorf("states %v, want %d successes", got, hosts-dead)
 			}
+
 			took := time.Duration(cmd.Ended - cmd.Created)
 			t.Logf("%d orders, %s", carried()-before, took)
 			if n := carried() - before; n < hosts/2 {
-				t.Errorf("%d orders through the tree", n)
+				t.Errorf("%d orders went through the tree, want at least %d", n, hosts/2)
 			}
 			if dead == 0 && took > 3*sim.RunTime {
-				t.Errorf("it took %s", took)
+				t.Errorf("the command took %s, want at most %s", took, 3*sim.RunTime)
 			}
 		}
+
 		send(0)
 		if blamed := f.Nodes["n1"].Voter().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
-			t.Errorf("blamed %+v", blamed)
+			t.Errorf("the leader blames %+v, want no relay blamed", blamed)
 		}
+
 		for i := range 8 {
 			f.Crash(fmt.Sprintf("n%d", 10+i))
 		}
@@ -72,6 +76,7 @@ func TestPacedThroughRelays(t *testing.T) {
 		time.Sleep(time.Minute) // every host is in gossip and was dialed
 		c := f.Client()
 		defer c.Close()
+
 		var mu sync.Mutex // guards relays
 		relays := map[string]bool{}
 		f.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
@@ -81,6 +86,7 @@ func TestPacedThroughRelays(t *testing.T) {
 				relays[name] = true
 			}
 		})
+
 		var names []string // all but the leader, which would be a relay too
 		for name := range f.Hosts {
 			if name != "n1" {
@@ -92,6 +98,8 @@ func TestPacedThroughRelays(t *testing.T) {
 			cmd := f.Nodes["n1"].Voter().Store().Command(id)
 			return cmd.Count(fleet.Pending) == 0
 		})
+
+		// Cut every host that is not a relay off from the leader.
 		mu.Lock()
 		cut := 0
 		for name, h := range f.Hosts {
@@ -102,20 +110,22 @@ func TestPacedThroughRelays(t *testing.T) {
 		}
 		mu.Unlock()
 		if cut < hosts/2 {
-			t.Fatalf("only %d hosts are behind relays: %v", cut, relays)
+			t.Fatalf("%d hosts are behind the relays %v, want at least %d", cut, relays, hosts/2)
 		}
+
 		cmd, states := f.AwaitCommand(id)
 		for name, s := range states {
 			if n := f.TimesRun(id, name); s != fleet.Success || n != 1 {
-				t.Errorf("%s: %s, it ran %d times", name, s, n)
+				t.Errorf("%s is %s and ran it %d times, want Success and once", name, s, n)
 			}
 		}
 		if peak := f.PeakConcurrency(id); peak != 1 {
-			t.Errorf("%d ran at once", peak)
+			t.Errorf("%d hosts ran at once, want 1", peak)
 		}
-		if took := time.Duration(cmd.Ended - cmd.Created); took > (hosts+2)*sim.RunTime {
-			t.Errorf("%d hosts one after another, %s each: it took %s", hosts, sim.RunTime, took)
+		if took, limit := time.Duration(cmd.Ended-cmd.Created), (hosts+2)*sim.RunTime; took > limit {
+			t.Errorf("%d hosts one after another took %s, want at most %s", hosts, took, limit)
 		}
+
 		f.Await(10*time.Minute, "the hosts know that their results are in the log", func() bool {
 			for _, n := range f.Nodes {
 				for _, e := range n.Commands.Journal.Entries() {
@@ -127,7 +137,7 @@ func TestPacedThroughRelays(t *testing.T) {
 			return true
 		})
 		if blamed := f.Nodes["n1"].Voter().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
-			t.Errorf("blamed %+v", blamed)
+			t.Errorf("the leader blames %+v, want no relay blamed", blamed)
 		}
 	})
 }

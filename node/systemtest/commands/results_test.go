@@ -22,19 +22,22 @@ func TestResultsBypassAnUnreachableLeader(t *testing.T) {
 		time.Sleep(time.Minute) // wait until every host knows the voters
 		c := f.Client()
 		defer c.Close()
+
 		leader := f.AwaitLeader()
 		id := f.Send(c)
 		time.Sleep(9800 * time.Millisecond) // until just before the commands finish
 		f.Net.Isolate(f.Hosts[leader])
 		f.AwaitLeaderOtherThan(leader)
+
 		began := time.Now()
 		for f.Invocation(id, "n4").State != fleet.Success {
 			if took := time.Since(began); took > 12*time.Second {
-				t.Fatalf("no result of n4 %s after there is a new leader", took)
+				t.Fatalf("n4 has no result %s after the election, want one within 12s", took)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		t.Logf("after %s", time.Since(began))
+
 		f.Net.HealAll()
 		f.CheckInvariants(id)
 	})

@@ -10,6 +10,7 @@ import (
 	"fleet/node/command/cosign"
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/sim"
 )
@@ -24,6 +25,8 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		if leader == evil {
 			evil = "n2"
 		}
+
+		// Give a follower a dispatcher that sends no cancels, and make it the leader.
 		m := f.Nodes[evil].Voter()
 		m.Delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
 			Store: m.Store, Propose: m.Control.Propose, Collect: m.Signer.Collect, StaleMint: cosign.ErrStaleMint,
@@ -34,23 +37,23 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 				return nil, errors.New("withheld")
 			},
-			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: f.Nodes[evil].Config.Logger,
+			Keep: func([][]byte) error { return nil },
+			Copy: func(context.Context, [][]byte) {},
+			Now:  time.Now, Logger: f.Nodes[evil].Config.Logger,
 		})
-		if err := f.Nodes[leader].RaftMember().Raft.TransferTo(t.Context(), f.Nodes[evil].ID()); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, f.Nodes[leader].RaftMember().Raft.TransferTo(t.Context(), f.Nodes[evil].ID()))
 		f.Await(10*time.Minute, "the evil one leads", func() bool { return f.Leader() == evil })
+
 		id := f.SendAndAwaitRunning(c, "n1", "n2", "n3", "n4", "n5", "n6")
 		begin := time.Now()
-		if err := cancelCommand(f, c, id); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, cancelCommand(f, c, id))
+
 		counts := f.CheckInvariants(id)
 		if took := time.Since(begin); counts[fleet.Cancelled] != 6 || took > 30*time.Second {
-			t.Errorf("after %s: %v", took, counts)
+			t.Errorf("got %v after %s, want 6 Cancelled within 30s", counts, took)
 		}
-		if f.Leader() != evil {
-			t.Error("another led at the end: that shows nothing")
+		if got := f.Leader(); got != evil {
+			t.Errorf("%s leads at the end, want %s, because an honest leader delivers the cancel itself", got, evil)
 		}
 	})
 }
