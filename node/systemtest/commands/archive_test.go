@@ -46,12 +46,19 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		defer c.Close()
 		id := f.Send(c)
 		f.CheckInvariants(id)
+
+		// Shortly before the hour is over, the rows are still in the state.
 		f.AdvanceClocks(entry.SealedAfter - 3*time.Minute)
 		time.Sleep(2 * time.Minute)
 		before := listInvocations(f, c, id)
-		if archivedOn(f, "n1", id) || len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
-			t.Fatalf("invocations are missing or were archived too early: %+v", before)
+		if archivedOn(f, "n1", id) {
+			t.Fatal("the command is archived, want it in the state until an hour has passed")
 		}
+		if len(before) != 4 || !strings.Contains(before[0].CommandPlugins[0].Output, "hello") {
+			t.Fatalf("got the invocations %+v, want 4 with their output", before)
+		}
+
+		// The hour ends while a follower is down.
 		leader, down := f.AwaitLeader(), "n1"
 		if leader == down {
 			down = "n2"
@@ -59,11 +66,13 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		f.Crash(down)
 		time.Sleep(3 * archive.Every)
 		if !archivedOn(f, leader, id) {
-			t.Fatalf("not archived on %s", leader)
+			t.Fatalf("the command is not archived on the leader %s, want it archived after an hour", leader)
 		}
+
 		f.Start(down)
 		f.AwaitReady(down)
 		f.Await(10*time.Minute, "the voter that was down has it", func() bool { return archivedOn(f, down, id) })
+
 		again := f.Client()
 		defer again.Close()
 		if after := listInvocations(f, again, id); !reflect.DeepEqual(after, before) {
@@ -73,37 +82,33 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		// A backup must be self-contained.
 		m := f.Nodes[leader].Voter()
 		var backup bytes.Buffer
-		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup))
 		fsm := raftfsm.New(f.Credential.Fleet)
-		if err := fsm.Restore(io.NopCloser(&backup)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, fsm.Restore(io.NopCloser(&backup)))
 		if rows := fsm.Store().Invocations(id); len(rows) != 4 || rows[0].State != fleet.Success {
-			t.Errorf("the backup has the rows %+v", rows)
+			t.Errorf("the backup has the rows %+v, want 4 that succeeded", rows)
 		}
 
-		// Delete the blob on one voter, then on all.
+		// A voter that loses the blob fetches it from another.
 		d := m.Store().Command(id).History.Digest
-		if err := m.Histories().Remove(d); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, m.Histories().Remove(d))
 		f.Await(10*time.Minute, "it is fetched again", func() bool { return archivedOn(f, leader, id) })
+
+		// If all voters lose it, listing the command fails with a hint, but backups still work.
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if err := f.Nodes[name].Voter().Histories().Remove(d); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, f.Nodes[name].Voter().Histories().Remove(d))
 			f.Nodes[name].Voter().Control.ForgetHistory()
 		}
 		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
-		if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), string(id)) || fleet.HintOf(err) == "" {
-			t.Errorf("listing a command whose history is lost: %v", err)
+		testcheck.Error(t, err, fleet.Unavailable, string(id))
+		if fleet.HintOf(err) == "" {
+			t.Errorf("listing a command whose history is lost: got %q without a hint, want one", err)
 		}
 		t.Log(err)
+
 		backup.Reset()
 		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
-			t.Errorf("backup with a lost history: %v", err)
+			t.Errorf("backup with a lost history: got %v, want success", err)
 		}
 	})
 }
@@ -120,24 +125,27 @@ func TestArchiveWithoutABlob(t *testing.T) {
 		defer c.Close()
 		id := f.Send(c)
 		f.CheckInvariants(id)
+
+		// Stop at the moment when the command may be archived, before the leader does so itself.
 		leader := f.Nodes[f.AwaitLeader()]
 		store := leader.Voter().Store()
 		cmd := store.Command(id)
 		f.AdvanceClocks(entry.SealedAfter - 5*time.Minute)
 		time.Sleep(time.Unix(0, cmd.Ended).Add(entry.SealedAfter).Sub(leader.Now()))
-		e := &entry.Seal{Stamp: leader.Now().UnixNano(), Command: id, Attempt: 1, Digest: fleet.Sum(entry.EncodeHistory(cmd, store.Invocations(id)))}
+		history := entry.EncodeHistory(cmd, store.Invocations(id))
+		e := &entry.Seal{Stamp: leader.Now().UnixNano(), Command: id, Attempt: 1, Digest: fleet.Sum(history)}
 		for name, n := range f.Nodes {
 			if n.Voter().Histories().Has(e.Digest) {
-				t.Fatalf("%s has the blob already", name)
+				t.Fatalf("%s has the blob already, want no voter to have it", name)
 			}
 		}
-		if err := leader.TryPropose(t.Context(), e); err != nil {
-			t.Fatal(err)
-		}
+
+		testcheck.NoError(t, leader.TryPropose(t.Context(), e))
 		time.Sleep(2 * archive.Every)
+
 		for name := range f.Nodes {
 			if !archivedOn(f, name, id) {
-				t.Errorf("%s does not have the rows of an archived command", name)
+				t.Errorf("%s has no archive of the command, want one built from its own rows", name)
 			}
 		}
 	})

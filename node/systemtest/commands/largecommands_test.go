@@ -28,17 +28,22 @@ import (
 // fillFleet enrolls hosts in a patch group that has a baseline, until the fleet is full.
 func fillFleet(t *testing.T, api *client.Client, store *state.Store) {
 	_, err := api.Define(t.Context(), "Baseline", []client.Change{{
-		DefineItem: fleet.DefineItem{Name: "web"}, Content: []byte(`{"OperatingSystem":"DEBIAN","PatchGroups":["web"],"ApprovedPatches":["curl"]}`),
+		DefineItem: fleet.DefineItem{Name: "web"},
+		Content:    []byte(`{"OperatingSystem":"DEBIAN","PatchGroups":["web"],"ApprovedPatches":["curl"]}`),
 	}})
 	testcheck.NoError(t, err)
+
 	txn, labels := store.Write(), map[string]string{definition.PatchGroup: "web"}
 	for i := txn.NodeCount(); i < fleet.MaxHosts; i++ {
-		txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: labels})
+		txn.PutNode(&fleet.Node{
+			ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: labels,
+		})
 	}
 	txn.Commit()
 }
 
-// The hosts are offline, so each round ends as soon as it starts.
+// Detached patching of a full fleet is split into rounds, or rejected below the level that has
+// them. The hosts are offline, so each round ends as soon as it starts.
 func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	for _, level := range []uint32{entry.RoundLevel - 1, entry.RoundLevel} {
@@ -49,6 +54,7 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 			f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
 			time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
 			fillFleet(t, api, store)
+
 			hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
 			testcheck.NoError(t, err)
 			set, limits := patching.NewSet(hosts.Nodes, time.Now()), rollout.Options{AtOnce: rollout.Portion{N: 10, Percent: true}}
@@ -56,12 +62,14 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 			testcheck.NoError(t, err)
 			install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
 			testcheck.NoError(t, err)
+
 			id, err := install.Detach(ctx, api, plan, limits)
 			if level < entry.RoundLevel {
 				testcheck.Error(t, err, fleet.TooLarge, "the IDs of its 10099 hosts total")
 				return
 			}
 			testcheck.NoError(t, err)
+
 			ended, err := executions.Wait(ctx, api, id, func(*fleet.ExecutionView, error) {})
 			testcheck.NoError(t, err)
 			var got []string
@@ -75,8 +83,8 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	}
 }
 
-// The hosts are enrolled but have no agents, so this test only checks that the leader accepts
-// each command.
+// A query, a script and patching each address every host of a full fleet. The hosts are enrolled
+// but have no agents, so this test only checks that the leader accepts each command.
 func TestCommandsListAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -93,12 +101,14 @@ func TestCommandsListAFullFleet(t *testing.T) {
 			t.Errorf("query: %d rows, %v; want one for each host", len(rows.Rows), err)
 		}
 
+		// A long script and the list of all hosts fit in one request.
 		hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
 		testcheck.NoError(t, err)
 		script := run.Document("AWS-RunShellScript", map[string][]string{"commands": {strings.Repeat("#", 70<<10)}}, run.Options{})
 		_, err = script.Bind(ctx, api, hosts)
 		testcheck.NoError(t, err)
 
+		// A single patch command for all hosts does not, so patching sends rounds.
 		_, err = run.Document(patchspec.Document, map[string][]string{"Operation": {patchspec.Scan}}, run.Options{}).Bind(ctx, api, hosts)
 		testcheck.Error(t, err, fleet.TooLarge, "the limit is")
 		set := patching.NewSet(hosts.Nodes, time.Now())
@@ -107,6 +117,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		testcheck.NoError(t, err)
 		install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
 		testcheck.NoError(t, err)
+
 		var got string
 		err = install.Run(ctx, api, plan, limits, rollout.Progress[patching.Host]{Sent: func(phase string, _ []rollout.Host, id string) {
 			c := store.Command(fleet.CommandID(id))
@@ -116,6 +127,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		if want := "5049 hosts (keep this client running to start 5050 more), 1009 at once"; got != want {
 			t.Errorf("first round: %q, %v; want %q", got, err, want)
 		}
+
 		script.Parameters()["commands"] = []string{"true"} // a short script makes the leader's delivery attempts cheaper
 		if sent, err := script.Send(t.Context(), api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {
 			t.Errorf("script: %d targets, %v; want all but one", sent.TargetCount, err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
 
@@ -21,6 +22,8 @@ func TestOutputDuringPartition(t *testing.T) {
 		defer c.Close()
 		id := f.Send(c)
 		f.AwaitCommand(id)
+
+		// The reader is a voter without the output. The other voters are cut off.
 		detail := f.Invocation(id, "n4").Detail
 		var reader string
 		for _, name := range []string{"n1", "n2", "n3"} {
@@ -31,20 +34,23 @@ func TestOutputDuringPartition(t *testing.T) {
 			f.Net.Isolate(f.Hosts[name])
 		}
 		if reader == "" {
-			t.Fatal("every voter keeps the output")
+			t.Fatal("every voter has the output, want one without it")
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		r, err := f.Nodes[reader].Voter().Control.Blob(ctx, f.Nodes["n4"].ID(), detail)
 		if err != nil {
-			t.Fatalf("%s, while the others are cut off: %v", reader, err)
+			t.Fatalf("reading on %s while the others are cut off: got %v, want the output", reader, err)
 		}
-		if err := r.Close(); err != nil || !f.Nodes[reader].Blobs().Has(detail) {
-			t.Errorf("close: %v", err)
+		testcheck.NoError(t, r.Close())
+		if !f.Nodes[reader].Blobs().Has(detail) {
+			t.Errorf("%s does not have the output that it fetched, want it kept", reader)
 		}
+
 		f.Net.HealAll()
 		if got := f.Invocation(id, "n4").State; got != fleet.Success {
-			t.Errorf("row: %s", got)
+			t.Errorf("n4 is %s, want Success", got)
 		}
 	})
 }

@@ -35,6 +35,8 @@ func newVerboseFleet(t *testing.T) *sim.Fleet {
 			return start(ctx, spec)
 		}
 	}
+
+	// The configuration applies at the next start.
 	f.Crash("n4")
 	f.Start("n4")
 	f.AwaitReady("n4")
@@ -59,15 +61,14 @@ func outputsOf(f *sim.Fleet, id fleet.CommandID) []fleet.Digest {
 	row := f.Invocation(id, "n4")
 	detail, err := f.Nodes["n4"].Blobs().Bytes(row.Detail, runcmd.MaxDetail)
 	if err != nil {
-		f.T.Fatalf("%s: %v", row.State, err)
+		f.T.Fatalf("n4 is %s, and reading its details failed: %v", row.State, err)
 	}
+
 	d, err := runcmd.ParseDetail(detail)
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	all := append(d.Blobs(), row.Detail)
 	if len(all) != 2 {
-		f.T.Fatalf("%d blobs of a command that printed 36 kB", len(all)-1)
+		f.T.Fatalf("got %d blobs of output for a command that printed 36 kB, want 1", len(all)-1)
 	}
 	return all
 }
@@ -99,7 +100,9 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 				dies := disturb(f, leader)
 				c := f.Client()
 				defer c.Close()
-				heard := make(chan int, 1) // how many outputs there were
+
+				// Count the copies at the moment when n4 gets the acknowledgment.
+				heard := make(chan int, 1) // how many blobs n4 had
 				f.OnFailpoint(func(name string, p failpoint.Point, _ fleet.CommandID) {
 					if name == leader && p == failpoint.Decided && dies {
 						if err := f.TryKill(f.Running()[leader], leader, false); err != nil {
@@ -109,6 +112,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 					if name != "n4" || p != failpoint.Acknowledge {
 						return
 					}
+
 					refs := f.Running()["n4"].Blobs().List()
 					for _, ref := range refs {
 						holders := holdersOf(f, ref.Digest)
@@ -116,19 +120,25 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 							holders = slices.DeleteFunc(holders, func(n string) bool { return n == leader })
 						}
 						if len(holders) < 2 {
-							t.Errorf("blob %s is on %v", ref.Digest, holders)
+							t.Errorf("blob %s is on %v, want two living voters", ref.Digest, holders)
 						}
 					}
 					heard <- len(refs)
 				})
+
 				f.Send(c)
 				if n := <-heard; n != 2 {
-					t.Errorf("%d blobs of a command that printed 36 kB", n)
+					t.Errorf("n4 has %d blobs, want 2: the details and the output", n)
 				}
+
 				f.OnFailpoint(nil)
 				for name, n := range f.Running() {
-					if m := n.Voter(); m != nil && len(sim.QuorumPart[*outputcopy.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
-						t.Errorf("%s warns: %v", name, sim.QuorumPart[*outputcopy.Replicator](m).Warnings())
+					m := n.Voter()
+					if m == nil || (dies && name == leader) {
+						continue
+					}
+					if warnings := sim.QuorumPart[*outputcopy.Replicator](m).Warnings(); len(warnings) > 0 {
+						t.Errorf("%s warns %v, want no warning", name, warnings)
 					}
 				}
 				if dies {
@@ -148,9 +158,11 @@ func TestOutputOnOneVoter(t *testing.T) {
 		f := newVerboseFleet(t)
 		defer f.StopAll()
 		leader := f.AwaitLeader()
-		talk := f.Configure
+
+		// Restart the followers without room for copies.
+		withRoom := f.Configure
 		f.Configure = func(name string, c *node.Config) {
-			talk(name, c)
+			withRoom(name, c)
 			c.DiskBudget = 1
 		}
 		var others []string
@@ -167,28 +179,36 @@ func TestOutputOnOneVoter(t *testing.T) {
 			f.Nodes[now].Voter().HandOver(t.Context())
 			time.Sleep(time.Second)
 		}
+
 		c := f.Client()
 		defer c.Close()
 		id := f.Send(c)
 		began := time.Now()
-		f.Await(10*time.Minute, "n4 has heard that its result is decided", func() bool { return slices.Contains(f.FailpointsReached(id, "n4"), failpoint.Acknowledge) })
+		f.Await(10*time.Minute, "n4 has heard that its result is decided", func() bool {
+			return slices.Contains(f.FailpointsReached(id, "n4"), failpoint.Acknowledge)
+		})
 		if took := time.Since(began); took > time.Minute {
-			t.Errorf("n4 got the acknowledgment after %s", took)
+			t.Errorf("n4 got the acknowledgment after %s, want at most 1m", took)
 		}
+
 		warned := func() bool {
-			return slices.ContainsFunc(f.Nodes[leader].StatusReport.HostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
+			return slices.ContainsFunc(f.Nodes[leader].StatusReport.HostWarnings(), func(w fleet.Warning) bool {
+				return w.Code == warning.OutputOnOneVoter.Code
+			})
 		}
 		if !warned() {
-			t.Errorf("%s does not warn that it has the only copy of the output", leader)
+			t.Errorf("%s does not warn, want %s", leader, warning.OutputOnOneVoter.Code)
 		}
-		f.Configure = talk
+
+		// One follower gets room again.
+		f.Configure = withRoom
 		f.Crash(others[0])
 		f.Start(others[0])
 		f.AwaitReady(others[0])
 		f.Await(10*time.Minute, "the copies are made", func() bool { return !warned() })
 		for _, d := range outputsOf(f, id) {
 			if holders := holdersOf(f, d); len(holders) != 2 {
-				t.Errorf("blob %s is on %v", d, holders)
+				t.Errorf("blob %s is on %v, want two voters", d, holders)
 			}
 		}
 	})

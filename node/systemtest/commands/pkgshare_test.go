@@ -16,6 +16,8 @@ import (
 	"fleet/node/trust/ticket"
 )
 
+// A peer serves packages only to a target of an open patch command that names this peer, and only
+// for a ticket that a voter signed.
 func TestPackagePeerAdmission(t *testing.T) {
 	t.Parallel()
 	inSimulation(t, 1, 3, func(t *testing.T, f *sim.Fleet, c *client.Client) {
@@ -23,6 +25,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		time.Sleep(time.Minute) // the hosts learn each other's addresses
 		shell := f.Send(c)
 		f.AwaitCommand(shell)
+
 		f.Nodes[target].Upgrades.Unconfirmed.Store(true) // keeps the target from starting commands, so the scan stays pending
 		req := ssm.SendCommandRequest{
 			DocumentName: patchspec.Document, InstanceIds: []string{string(f.ID(target))},
@@ -31,6 +34,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		testcheck.NoError(t, commandbuild.BuiltIn(&req))
 		var sent ssm.SendCommandResult
 		f.CallWith(c, "SendCommand", req, &sent)
+
 		scan, voter := fleet.CommandID(sent.Command.CommandId), f.Nodes["n1"]
 		key := voter.RaftMember().Key
 		ask := func(from, to string, command fleet.CommandID, key identity.PrivateKey) error {
@@ -44,10 +48,12 @@ func TestPackagePeerAdmission(t *testing.T) {
 			return r.Close()
 		}
 		denied := func(what string, err error) {
+			t.Helper()
 			if fleet.KindOf(err) != fleet.Denied {
 				t.Errorf("%s: got %v, want a denial", what, err)
 			}
 		}
+
 		testcheck.NoError(t, ask(target, peer, scan, key))
 		denied("another host's ticket", ask(other, peer, scan, key))
 		denied("a peer that the command does not name", ask(target, other, scan, key))

@@ -39,6 +39,7 @@ func execOn(f *sim.Fleet, host, cache string, seen *identity.Trust, oneProgram b
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	began := time.Now()
 	o := sessions.Options{Dial: f.OperatorHost.DialContext, OneProgram: oneProgram}
 	opts := client.Options{Dial: o.Dial, SeenTrust: seen.Raw(), KeepTrust: func(fleet.PublicKey, *identity.Trust) {}}
@@ -48,11 +49,13 @@ func execOn(f *sim.Fleet, host, cache string, seen *identity.Trust, oneProgram b
 	api, err := client.Open(ctx, f.Credential, opts)
 	testcheck.NoError(t, err)
 	defer api.Close()
+
 	s, err := sessions.Open(ctx, api, host, o)
 	testcheck.NoError(t, err)
 	defer s.Close()
 	conn, err := s.Client(ctx, func(error) {})
 	testcheck.NoError(t, err)
+
 	remote, err := conn.NewSession()
 	testcheck.NoError(t, err)
 	testcheck.NoError(t, remote.Setenv("LANG", "C"))
@@ -71,7 +74,7 @@ func TestSessionRoundTrips(t *testing.T) {
 	for _, c := range []struct {
 		name               string
 		farHost, firewall  bool
-		ssh, first, cached int
+		ssh, first, cached int // the most round trips with an SSH client, and in one program without and with a cached address
 	}{
 		{name: "distant client", ssh: 14, first: 7, cached: 5},
 		{name: "distant host", farHost: true, ssh: 10, first: 4, cached: 4},
@@ -84,6 +87,7 @@ func TestSessionRoundTrips(t *testing.T) {
 				defer f.StopAll()
 				admin := f.Client()
 				defer admin.Close()
+
 				seen, cache, far := f.Trust(admin), t.TempDir(), f.OperatorHost
 				if c.farHost {
 					far = f.Hosts["n4"]
@@ -91,6 +95,7 @@ func TestSessionRoundTrips(t *testing.T) {
 				f.Net.SetLatency(0)
 				far.SetDistance(trip / 2)
 				f.Hosts["n4"].Firewall(c.firewall)
+
 				for i, want := range []int{c.ssh, c.first, c.cached} {
 					time.Sleep(2 * time.Minute) // the fleet adapts to the firewall, and idle connections close
 					took := execOn(f, "n4", cache, seen, i > 0)
@@ -112,23 +117,28 @@ func TestSessionIgnoresWrongCachedHost(t *testing.T) {
 		defer f.StopAll()
 		admin := f.Client()
 		defer admin.Close()
+
 		seen, cache := f.Trust(admin), t.TempDir()
 		execOn(f, "n2", cache, seen, true)
 		files, err := filepath.Glob(filepath.Join(cache, ".hosts", "*"))
 		if err != nil || len(files) != 1 {
-			t.Fatalf("cached %v: %v", files, err)
+			t.Fatalf("the cache has the files %v (%v), want one", files, err)
 		}
+
 		n1, n2 := string(f.ID("n1")), string(f.ID("n2"))
+		right := n2 + " " + f.Address("n2") + "\n"
 		for _, wrong := range []string{n1 + " " + f.Address("n1"), n2 + " " + f.Address("n1"), n2 + " 10.0.7.7:7790", "damaged"} {
 			testcheck.NoError(t, os.WriteFile(files[0], []byte(wrong), 0o600))
 			execOn(f, "n2", cache, seen, true)
-			if got, err := os.ReadFile(files[0]); string(got) != n2+" "+f.Address("n2")+"\n" {
-				t.Errorf("after %q, the cache has %q: %v", wrong, got, err)
+			if got, err := os.ReadFile(files[0]); string(got) != right {
+				t.Errorf("after %q, the cache has %q (%v), want %q", wrong, got, err, right)
 			}
 		}
 	})
 }
 
+// A client that already knows the voters sends a lookup while it connects, so that its first call
+// takes no time. Opening still fails for an unknown operator.
 func TestPrefetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -138,22 +148,29 @@ func TestPrefetch(t *testing.T) {
 		defer admin.Close()
 		seen, lookup := f.Trust(admin).Raw(), fleet.DescribeNodesRequest{Nodes: []string{"n1"}, Brief: true}
 		opts := client.Options{Dial: f.OperatorHost.DialContext, Prefetch: &lookup, KeepTrust: func(fleet.PublicKey, *identity.Trust) {}}
+
 		for _, known := range []bool{false, true} {
 			if known {
 				opts.SeenTrust = seen
 			}
 			api, err := client.Open(t.Context(), f.Credential, opts)
 			testcheck.NoError(t, err)
+
 			for call := range 2 {
 				var found fleet.DescribeNodesResult
 				began := time.Now()
 				testcheck.NoError(t, api.CallStale(t.Context(), "DescribeNodes", lookup, &found))
-				if prefetched := time.Since(began) == 0; prefetched != (known && call == 0) || len(found.Nodes) != 1 {
-					t.Errorf("known voter: %t, call %d: prefetched: %t, %d hosts", known, call, prefetched, len(found.Nodes))
+				prefetched, want := time.Since(began) == 0, known && call == 0
+				if prefetched != want {
+					t.Errorf("known voter: %t, call %d: prefetched is %t, want %t", known, call, prefetched, want)
+				}
+				if len(found.Nodes) != 1 {
+					t.Errorf("known voter: %t, call %d: got %d hosts, want 1", known, call, len(found.Nodes))
 				}
 			}
 			api.Close()
 		}
+
 		stranger := f.Credential
 		stranger.Operator = "stranger"
 		_, err := client.Open(t.Context(), stranger, opts)

@@ -25,11 +25,14 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// isRejected reports whether an upload failed for good, so that it is not retried.
 func isRejected(err error) bool {
 	var failure *sinks.Error
 	return errors.As(err, &failure) && failure.Rejected
 }
 
+// A voter uploads a host's output to S3, before and after the command is archived. It gives up only
+// on output that no host can have any more.
 func TestUploadOutput(t *testing.T) {
 	t.Parallel()
 	server := s3test.StartPublic(t) // no authentication, because request signatures would carry the simulated time
@@ -46,10 +49,12 @@ func TestUploadOutput(t *testing.T) {
 			}
 		}})
 		defer f.StopAll()
+
 		c := f.Client()
 		defer c.Close()
 		id := f.Send(c)
 		f.AwaitCommand(id)
+
 		voter, host := f.Nodes["n1"].Voter(), f.Nodes["n2"].ID()
 		row := f.Invocation(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
@@ -63,74 +68,98 @@ func TestUploadOutput(t *testing.T) {
 		key := func(prefix, stream string) string {
 			return fmt.Sprintf("%s/%s/%s/awsrunShellScript/0.awsrunShellScript/%s", prefix, id, host, stream)
 		}
+
+		// A trailing slash does not change the keys.
 		testcheck.NoError(t, upload("new", id))
 		testcheck.NoError(t, upload("new/", id))
 
 		f.AdvanceClocks(entry.SealedAfter)
 		time.Sleep(3 * archive.Every)
 		if !archivedOn(f, "n1", id) {
-			t.Fatal("the command was not archived")
+			t.Fatal("the command is not archived, want it archived after an hour")
 		}
 		testcheck.NoError(t, upload("archived", id))
 
+		// Every host loses the blob of stdout. Stderr is in the details, and is still uploaded.
 		detail, err := voter.Detail(t.Context(), voter.Store().Command(id), &row)
 		testcheck.NoError(t, err)
 		for _, n := range f.Nodes {
 			testcheck.NoError(t, n.Blobs().Remove(detail.Steps[0].Stdout.Blob))
 		}
 		if err := upload("lost", id); !isRejected(err) {
-			t.Errorf("output that no host has: %v", err)
+			t.Errorf("output that no host has: got %v, want a rejection", err)
 		}
 		f.Crash("n2")
 		if err := upload("lost", id); err == nil || isRejected(err) {
-			t.Errorf("output that an offline host may have: %v", err)
+			t.Errorf("output that an offline host may have: got %v, want an error that is retried", err)
 		}
 		if err := upload("pruned", "00000000-0000-4000-8000-000000000000"); !isRejected(err) {
-			t.Errorf("a pruned command: %v", err)
+			t.Errorf("a pruned command: got %v, want a rejection", err)
 		}
+
 		want := map[string]string{
 			key("new", "stdout"): long + "hello from n2\n", key("new", "stderr"): "n2",
 			key("archived", "stdout"): long + "hello from n2\n", key("archived", "stderr"): "n2",
 			key("lost", "stderr"): "n2",
 		}
 		if got := server.Objects(t); !maps.Equal(got, want) {
-			t.Errorf("got %.150q", got)
+			t.Errorf("the bucket has %.150q, want %.150q", got, want)
 		}
 	})
 }
 
+// A voter collects the chunks of a recording from the other voters. It answers only if the voters
+// that are down cannot have more of it.
 func TestCompleteRecording(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 0)
 		defer f.StopAll()
-		const whole, gap, none = "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002", "00000000-0000-4000-8000-000000000003"
+
+		const (
+			whole = "00000000-0000-4000-8000-000000000001"
+			gap   = "00000000-0000-4000-8000-000000000002" // its first chunk is missing
+			none  = "00000000-0000-4000-8000-000000000003"
+		)
+		senderTo := map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}
 		store := func(id fleet.CommandID, n uint32, voters ...string) {
 			for _, name := range voters {
-				from := f.Nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].Voter()
-				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(f.Nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
+				from := f.Nodes[senderTo[name]].Voter()
+				req := &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)}
+				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(f.Nodes[name].ID()), req)
 				testcheck.NoError(t, err)
 			}
 		}
+
 		store(whole, 0, "n1", "n2")
 		store(whole, 1, "n2", "n3")
 		store(gap, 1, "n1", "n3")
-		check := func(id fleet.CommandID, chunks int, kind fleet.Kind) {
+
+		expectChunks := func(id fleet.CommandID, want int) {
 			t.Helper()
 			var got bytes.Buffer
 			err := f.Nodes["n1"].Voter().CompleteRecording(t.Context(), id, &got)
-			if chunks > 0 && (err != nil || strings.Count(got.String(), "chunk") != chunks) || chunks == 0 && fleet.KindOf(err) != kind {
-				t.Errorf("got %q, %v", got.String(), err)
+			if err != nil || strings.Count(got.String(), "chunk") != want {
+				t.Errorf("got %q, %v; want %d chunks", got.String(), err, want)
 			}
 		}
-		check(whole, 2, 0)
-		check(gap, 1, 0) // no voter has more of the recording
-		check(none, 0, fleet.NotFound)
+		expectError := func(id fleet.CommandID, want fleet.Kind) {
+			t.Helper()
+			if err := f.Nodes["n1"].Voter().CompleteRecording(t.Context(), id, io.Discard); fleet.KindOf(err) != want {
+				t.Errorf("got %v, want an error of kind %s", err, want)
+			}
+		}
+
+		expectChunks(whole, 2)
+		expectChunks(gap, 1) // no voter has more of the recording
+		expectError(none, fleet.NotFound)
+
 		f.Crash("n2")
-		check(whole, 2, 0)
-		check(gap, 0, fleet.Unavailable)
+		expectChunks(whole, 2)
+		expectError(gap, fleet.Unavailable)
+
 		f.Crash("n3")
-		check(whole, 0, fleet.Unavailable)
-		check(none, 0, fleet.Unavailable)
+		expectError(whole, fleet.Unavailable)
+		expectError(none, fleet.Unavailable)
 	})
 }
