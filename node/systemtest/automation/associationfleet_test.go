@@ -47,12 +47,14 @@ type application struct {
 	began, ended time.Time // monotonic
 }
 
+// withState is like sim.Run, for a stateFleet. After the test, it checks that no runs overlapped.
 func withState(t *testing.T, voters, agents int, o sim.Options, test func(f *stateFleet)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f, configure := &stateFleet{}, o.Configure
 		o.Configure = func(name string, c *node.Config) {
-			if c.Starter = f.starter(name, c.Starter); configure != nil {
+			c.Starter = f.starter(name, c.Starter)
+			if configure != nil {
 				configure(name, c)
 			}
 		}
@@ -60,6 +62,7 @@ func withState(t *testing.T, voters, agents int, o sim.Options, test func(f *sta
 		defer f.StopAll()
 		f.AdvanceClocks(10 * time.Minute) // skip past the jitter window of a midnight cron() schedule
 		time.Sleep(35 * time.Second)
+
 		test(f)
 		if !f.sharedScripts {
 			f.checkNoOverlap()
@@ -67,6 +70,7 @@ func withState(t *testing.T, voters, agents int, o sim.Options, test func(f *sta
 	})
 }
 
+// starter wraps a host's fake process, so that it records and prints each script.
 func (f *stateFleet) starter(host string, child process.Starter) process.Starter {
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 		command := receiver.CommandOf(spec.Env)
@@ -78,14 +82,20 @@ func (f *stateFleet) starter(host string, child process.Starter) process.Starter
 			return process.Exit{}, err
 		}
 		script := strings.TrimSpace(string(text))
+
 		f.mu.Lock()
 		i := len(f.applied)
-		f.applied = append(f.applied, application{host: host, script: script, rollout: fleet.IsDerivedID(string(command)), began: time.Now()})
+		f.applied = append(f.applied, application{
+			host: host, script: script, rollout: fleet.IsDerivedID(string(command)), began: time.Now(),
+		})
 		f.mu.Unlock()
+
 		exit, err := child(ctx, spec)
-		if fmt.Fprintln(spec.Stdout, script); strings.Contains(script, "bad") && exit.Code == 0 {
+		fmt.Fprintln(spec.Stdout, script)
+		if strings.Contains(script, "bad") && exit.Code == 0 {
 			exit.Code = 1
 		}
+
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.applied[i].ended = time.Now()
@@ -98,10 +108,11 @@ func (f *stateFleet) applications(host, script string) []application {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(f.applied), func(a application) bool {
-		return host != "" && a.host != host || script != "" && a.script != script
+		return (host != "" && a.host != host) || (script != "" && a.script != script)
 	})
 }
 
+// count returns the number of applications.
 func (f *stateFleet) count(host, script string) int { return len(f.applications(host, script)) }
 
 // checkNoOverlap fails the test if two runs of an association overlapped on a host. The first
@@ -112,16 +123,18 @@ func (f *stateFleet) checkNoOverlap() {
 	for _, a := range f.applications("", "") {
 		key := a.host + " " + strings.Fields(a.script)[0]
 		if before, ok := last[key]; ok && (before.ended.IsZero() || before.ended.After(a.began)) {
-			f.T.Errorf("runs overlap: %+v and %+v", before, a)
+			f.T.Errorf("the runs %+v and %+v overlap, want one after the other", before, a)
 		}
 		last[key] = a
 	}
 }
 
+// store returns a snapshot of the leader's state.
 func (f *stateFleet) store() *state.Store {
 	return f.Nodes[f.AwaitLeader()].Voter().Store().Snapshot()
 }
 
+// version returns the newest version of a definition, or 0 if there is none.
 func (f *stateFleet) version(typ, name string) uint32 {
 	if d := f.store().Definition(typ, name); d != nil {
 		return d.Newest().N
@@ -129,10 +142,12 @@ func (f *stateFleet) version(typ, name string) uint32 {
 	return 0
 }
 
+// everyHost returns an association that runs a script on all hosts.
 func everyHost(script, schedule string) *fleet.Association {
 	return &fleet.Association{Script: script, Schedule: schedule, Targets: []fleet.WindowTarget{{All: true}}}
 }
 
+// webHosts returns an association that runs a script on the hosts with the label role=web.
 func webHosts(script, schedule string) *fleet.Association {
 	a := everyHost(script, schedule)
 	a.Targets = []fleet.WindowTarget{{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}}
@@ -143,10 +158,9 @@ func webHosts(script, schedule string) *fleet.Association {
 func (f *stateFleet) associate(name string, a *fleet.Association) {
 	f.T.Helper()
 	content, err := json.Marshal(a)
-	if err != nil {
-		f.T.Fatal(err)
-	}
-	f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(fleet.AssociationType, name)}, Content: content})
+	testcheck.NoError(f.T, err)
+	item := fleet.DefineItem{Name: name, Expect: f.version(fleet.AssociationType, name)}
+	f.Define(fleet.AssociationType, client.Change{DefineItem: item, Content: content})
 }
 
 // rollOut makes a change, and returns the rollout that follows it once that has ended.
@@ -154,6 +168,7 @@ func (f *stateFleet) rollOut(name string, change func()) *state.Execution {
 	f.T.Helper()
 	before := f.store().Rollouts(name).Last
 	change()
+
 	var last *state.Execution
 	f.Await(10*time.Minute, "the rollout of "+name+" ends", func() bool {
 		last = f.store().Rollouts(name).Last
@@ -166,11 +181,12 @@ func (f *stateFleet) rollOut(name string, change func()) *state.Execution {
 func (f *stateFleet) activate(name string, a *fleet.Association) {
 	f.T.Helper()
 	if e := f.rollOut(name, func() { f.associate(name, a) }); !e.Activated {
-		f.T.Fatalf("the rollout did not pass: %+v", e.Execution)
+		f.T.Fatalf("got the rollout %+v, want it to activate %s", e.Execution, name)
 	}
 	time.Sleep(3 * time.Second)
 }
 
+// pause pauses or resumes an association, and waits until the hosts know that.
 func (f *stateFleet) pause(name string, paused bool) {
 	f.T.Helper()
 	move := fleet.LabelMove{Label: fleet.PausedLabel, From: f.store().Definition(fleet.AssociationType, name).Labelled(fleet.PausedLabel)}
@@ -178,6 +194,7 @@ func (f *stateFleet) pause(name string, paused bool) {
 	if paused {
 		move.To = version
 	}
+
 	f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: version, Labels: []fleet.LabelMove{move}}})
 	time.Sleep(3 * time.Second)
 }
@@ -205,6 +222,7 @@ func (f *stateFleet) expectRows(name string, version int, status fleet.SyncStatu
 	}
 }
 
+// names returns the sorted names of the running hosts.
 func (f *stateFleet) names() []string { return slices.Sorted(maps.Keys(f.Nodes)) }
 
 // expectRuns requires that each running host starts a script n times while pass runs.
@@ -214,7 +232,9 @@ func (f *stateFleet) expectRuns(when, script string, n int, pass func()) {
 	for host := range f.Hosts {
 		before[host] = f.count(host, script)
 	}
+
 	pass()
+
 	for _, host := range f.names() {
 		if got := f.count(host, script) - before[host]; got != n {
 			f.T.Errorf("%s: %s ran %q %d times, want %d", when, host, script, got, n)
@@ -233,6 +253,7 @@ func (f *stateFleet) nextDay() {
 	f.skip(f.Now().Truncate(24 * time.Hour).Add(36 * time.Hour).Sub(f.Now()))
 }
 
+// runNow runs an association on request, and waits until the hosts have finished.
 func (f *stateFleet) runNow(name string) {
 	f.T.Helper()
 	f.rollOut(name, func() {
@@ -249,9 +270,12 @@ func (f *stateFleet) token(hosts int, labels ...ssm.Tag) identity.JoinToken {
 	key := code.Key().Public()
 	var made ssm.CreateActivationResult
 	f.Call("CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: hosts, PublicKey: key[:], Tags: labels}, &made)
+
 	_, root := f.RootKey()
 	public := root.Public()
-	return identity.JoinToken{Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")}}
+	return identity.JoinToken{
+		Root: fleet.Sum(public[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")},
+	}
 }
 
 // join enrolls and starts another host.
@@ -260,6 +284,7 @@ func (f *stateFleet) join(name string) {
 	h := f.Net.Host(fmt.Sprintf("10.0.1.%d", len(f.Hosts)))
 	f.Hosts[name] = h
 	f.SetSkew(name, time.Until(f.Now()))
+
 	_, err := enrollment.Join(f.T.Context(), enrollment.JoinOptions{
 		DataDir: f.DataDir(name), Token: f.token(1), NodeName: name, Advertise: f.Address(name), Now: f.Clock(name), Dial: h.DialContext,
 	})
@@ -287,8 +312,10 @@ func (f *stateFleet) withDocument(script, schedule string) *fleet.Association {
 		steps = append(steps, fmt.Sprintf(`{"action":"aws:runShellScript","name":"s%d","inputs":{"runCommand":[%q]}}`, i, line))
 	}
 	f.Define("Document", client.Change{
-		DefineItem: fleet.DefineItem{Name: "Steps"}, Content: fmt.Appendf(nil, `{"schemaVersion":"2.2","mainSteps":[%s]}`, strings.Join(steps, ",")),
+		DefineItem: fleet.DefineItem{Name: "Steps"},
+		Content:    fmt.Appendf(nil, `{"schemaVersion":"2.2","mainSteps":[%s]}`, strings.Join(steps, ",")),
 	})
+
 	a := everyHost("", schedule)
 	a.Document, a.FollowDocuments = "Steps", true
 	return a

@@ -18,6 +18,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// openClient connects as the administrator, with the operator's clock.
 func (f *stateFleet) openClient() *client.Client {
 	f.T.Helper()
 	api, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)})
@@ -58,6 +59,8 @@ func (f *stateFleet) prune(api *client.Client, parameter string) *folders.Plan {
 	return plan
 }
 
+// Below the level that previews changes, an apply that renames a parameter defers the removal of the
+// old name. The next apply removes it, and warns that it cannot check what that breaks.
 func TestPruningWithoutAPreview(t *testing.T) {
 	t.Parallel()
 	withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.ChangeLevel - 1}}, func(f *stateFleet) {
@@ -67,21 +70,23 @@ func TestPruningWithoutAPreview(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		if plan := f.prune(api, "/new"); len(plan.Deferred) != 1 {
-			f.T.Errorf("a rename deferred %v", plan.Deferred)
+			f.T.Errorf("a rename deferred %v, want one removal", plan.Deferred)
 		}
 		plan := f.prune(api, "/new")
 		if len(plan.Changes) != 1 {
-			f.T.Errorf("the next apply made the changes %v", plan.Changes)
+			f.T.Errorf("the next apply made the changes %v, want one", plan.Changes)
 		}
 
 		_, err := plan.BrokenWork(f.T.Context(), api)
 		testcheck.NoError(f.T, err)
 		if got := fmt.Sprint(plan.Warnings()); !strings.Contains(got, "--strict cannot check") {
-			f.T.Errorf("got the warnings %s", got)
+			f.T.Errorf("got the warnings %s, want one that --strict cannot check", got)
 		}
 	})
 }
 
+// The coverage report warns about an association that checks a package, but only below the level
+// that supports the check.
 func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{entry.PackageCheckLevel - 1, entry.PackageCheckLevel} {
@@ -93,24 +98,26 @@ func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 			var result fleet.DescribeCoverageResult
 			testcheck.NoError(f.T, ops.DescribeCoverage.Call(f.T.Context(), api, fleet.DescribeCoverageRequest{}, &result))
 			warns := strings.Contains(fmt.Sprint(result), "checks a software package")
-			if warns != (level < entry.PackageCheckLevel) {
-				f.T.Errorf("at level %d: got %v", level, result)
+			if want := level < entry.PackageCheckLevel; warns != want {
+				f.T.Errorf("at level %d: warns is %t, want %t: %v", level, warns, want, result)
 			}
 		})
 	}
 }
 
+// An association installs one version of a package. Patching knows that pin before the first run.
 func TestPatchingSeesThePinsOfAssociations(t *testing.T) {
 	t.Parallel()
 	withState(t, 1, 0, sim.Options{}, func(f *stateFleet) {
 		f.activateUnrun("{name: a, action: 'fleet:package', inputs: {name: fleet-test-absent=1.2}}")
 		if pins := f.Nodes["n1"].Patches.Pins(); len(pins) != 1 || pins[0].Association != "shop" {
-			f.T.Errorf("got the pins %v", pins)
+			f.T.Errorf("got the pins %v, want one of the association shop", pins)
 		}
 	})
 }
 
-// These hosts report no inventory, so they never have a result.
+// A host without a result counts as behind only if it is online. These hosts report no inventory,
+// so they never have a result.
 func TestOnlineHostWithoutAResultIsBehind(t *testing.T) {
 	t.Parallel()
 	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {

@@ -23,14 +23,18 @@ func (f *stateFleet) grantSecret(name string) {
 	})
 	testcheck.NoError(f.T, err)
 	defer c.Close()
+
 	key, err := c.SecretKey(f.T.Context())
 	testcheck.NoError(f.T, err)
 	sealed, err := secrets.Seal(key, name, []byte("value"))
 	testcheck.NoError(f.T, err)
+
 	f.Define(definition.Parameter, client.Change{Content: sealed, DefineItem: fleet.DefineItem{
-		Name: name, Attributes: map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)},
+		Name:       name,
+		Attributes: map[string]string{definition.ParameterType: definition.TypeSecureString, definition.ParameterKey: fmt.Sprint(key.N)},
 	}})
-	f.Define(fleet.GrantType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: (&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()})
+	everyone := &fleet.ReadGrant{Readers: []fleet.Reader{{}}}
+	f.Define(fleet.GrantType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: everyone.Encode()})
 }
 
 // TestThirtyDaysOffline isolates a host until its cached secret and its certificate have
@@ -42,6 +46,7 @@ func TestThirtyDaysOffline(t *testing.T) {
 		f.grantSecret("/password")
 		f.activate("plain", everyHost("changed: plain", sim.Nightly))
 		f.activate("secret", f.withDocument("first step\nsecond {{ssm:/password}}", sim.Nightly))
+
 		f.Net.Isolate(f.Hosts["n2"])
 		var files int
 		var size int64
@@ -51,28 +56,34 @@ func TestThirtyDaysOffline(t *testing.T) {
 				files, size = f.stored("n2", "")
 			}
 		}
+
 		if nowFiles, nowSize := f.stored("n2", ""); nowFiles > files || nowSize > size+1<<10 {
-			f.T.Errorf("the data directory grew from %d files with %d bytes to %d with %d", files, size, nowFiles, nowSize)
+			f.T.Errorf("the data directory has %d files with %d bytes, want no more than the %d with about %d of day 22",
+				nowFiles, nowSize, files, size)
 		}
 		if n := f.count("n2", "first step"); n != 3 {
 			f.T.Errorf("the first step ran %d times, want the rollout and two days with the cached secret", n)
 		}
-		if row := f.row("n2", "secret"); row.Status != string(fleet.SyncUnknown) || !strings.Contains(row.Reason, "cannot read the secret /password") {
-			f.T.Errorf("without the secret: %+v", row)
+		const noSecret = "cannot read the secret /password"
+		if row := f.row("n2", "secret"); row.Status != string(fleet.SyncUnknown) || !strings.Contains(row.Reason, noSecret) {
+			f.T.Errorf("without the secret: got %+v, want Unknown with %q", row, noSecret)
 		}
 		if row := f.row("n2", "plain"); row.Status != string(fleet.SyncCorrected) || row.RecurringDrift != "1" {
-			f.T.Errorf("after daily corrections: %+v", row)
+			f.T.Errorf("after daily corrections: got %+v, want Corrected with recurring drift", row)
 		}
 		if expiry := f.Nodes["n2"].Self.AgentCert().Leaf.NotAfter; expiry.After(f.Now()) {
-			f.T.Errorf("the certificate is still valid, until %s", expiry)
+			f.T.Errorf("the certificate is valid until %s, want it expired by %s", expiry, f.Now())
 		}
 
+		// Back in the network, the host recovers without help.
 		f.Net.HealAll()
-		f.Await(20*time.Minute, "the association with the secret runs again", func() bool { return f.row("n2", "secret").Status == string(fleet.SyncInSync) })
+		f.Await(20*time.Minute, "the association with the secret runs again", func() bool {
+			return f.row("n2", "secret").Status == string(fleet.SyncInSync)
+		})
 		c := f.Client()
 		defer c.Close()
 		if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 2 {
-			f.T.Errorf("a command afterwards: %v", counts)
+			f.T.Errorf("a command afterwards: got %v, want 2 Success", counts)
 		}
 		f.expectRuns("a change afterwards", "changed: again", 1, func() { f.activate("plain", everyHost("changed: again", sim.Nightly)) })
 	})

@@ -29,38 +29,45 @@ func (f *stateFleet) loseRuns(host, pattern string) {
 	time.Sleep(time.Minute)
 }
 
+// A host loses its record of an association that runs once. The voters know that it ran, so it does
+// not run again, and without them the host waits.
 func TestOnceSurvivesLostRecord(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
 		f.activate("a", everyHost("a 1", fleet.ScheduleOnce))
-		f.join("n4")
+		f.join("n4") // it missed the rollout, so it starts the run itself
 		time.Sleep(10 * time.Second)
+
 		f.expectRuns("after a rollout", "a 1", 0, func() { f.loseRuns("n3", "*") })
 		f.expectRuns("after a local run", "a 1", 0, func() { f.loseRuns("n4", "runs-*") })
 		f.expectRuns("without voters", "a 1", 0, func() {
 			f.Crash("n1")
 			f.loseRuns("n3", "runs-*")
 			if row := f.row("n3", "a"); !strings.Contains(row.Reason, "lost its run record") {
-				f.T.Errorf("status: %+v", row)
+				f.T.Errorf("n3 reports %+v, want the reason that it lost its run record", row)
 			}
 			f.Start("n1")
 			time.Sleep(time.Minute)
 		})
+
+		// A new voter learns which hosts have run it.
 		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
 		f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.PlanReplacement(c, "n1", "n2", false) })
 		time.Sleep(2 * time.Minute)
 		f.expectRuns("with a new voter", "a 1", 0, func() { f.loseRuns("n3", "*") })
 		f.expectRows("a", 1, fleet.SyncInSync)
 
+		// The voter forgets a host that is removed.
 		f.Call("DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n4"))}, nil)
 		time.Sleep(time.Second)
 		if files, _ := f.stored("n2", "once-runs"); files != 3 {
-			f.T.Errorf("the voter has %d files for 3 hosts", files)
+			f.T.Errorf("the voter has %d files, want one for each of the 3 hosts", files)
 		}
 	})
 }
 
+// The canary loses its record while the rollout is still open. It must not run a second time.
 func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -77,6 +84,7 @@ func TestOnceSurvivesLostRecordDuringRollout(t *testing.T) {
 	})
 }
 
+// A host leaves the targets of an association that runs once. When it returns, it runs it again.
 func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 	t.Parallel()
 	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
@@ -84,14 +92,20 @@ func TestOnceRunsAgainWithItsLabel(t *testing.T) {
 		defer c.Close()
 		f.LabelAsWeb(c, "n2")
 		f.activate("a", webHosts("a 1", fleet.ScheduleOnce))
+
 		keys := slices.Collect(maps.Keys(f.store().Node(f.ID("n2")).Labels))
-		f.Call("RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(f.ID("n2")), TagKeys: keys}, nil)
+		f.Call("RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
+			ResourceType: "ManagedInstance", ResourceId: string(f.ID("n2")), TagKeys: keys,
+		}, nil)
 		time.Sleep(time.Minute)
+
 		f.LabelAsWeb(c, "n2")
 		f.Await(time.Minute, "the second run", func() bool { return f.count("n2", "a 1") == 2 })
 	})
 }
 
+// A restore loses two associations that have run once. Storing the same one again runs nothing, but
+// another script or a later edit does run.
 func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -100,6 +114,8 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 		f.activate("same", everyHost("same 1", fleet.ScheduleOnce))
 		f.activate("other", everyHost("other 1", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
+
+		// n2 becomes the voter, n3 restarts, and n4 stays down until the association is stored again.
 		f.Crash("n1")
 		f.Crash("n4")
 		f.Restore(b, "n2")
@@ -107,6 +123,7 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 		f.Crash("n3")
 		f.Start("n3")
 		time.Sleep(time.Minute)
+
 		store := func(name, script string) func() {
 			return func() {
 				f.associate(name, everyHost(script, fleet.ScheduleOnce))
@@ -124,6 +141,8 @@ func TestOnceIsNotRepeatedAfterRestore(t *testing.T) {
 	})
 }
 
+// A restore brings back an association that was removed, and the first version of one that was
+// edited. The removed one does not run again, and the state of the edited one is unknown.
 func TestOnceThatARestoreBringsBack(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -132,9 +151,11 @@ func TestOnceThatARestoreBringsBack(t *testing.T) {
 		f.activate("edited", everyHost("edited 1", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
 		b, _ := f.Backup()
+
 		f.Define(fleet.AssociationType, client.Change{DefineItem: fleet.DefineItem{Name: "removed", Expect: 1, Remove: true}})
 		f.activate("edited", everyHost("edited 2", fleet.ScheduleOnce))
 		time.Sleep(time.Minute)
+
 		f.Crash("n1")
 		f.expectRuns("after the restore", "removed 1", 0, func() {
 			f.Restore(b, "n2")
@@ -145,7 +166,9 @@ func TestOnceThatARestoreBringsBack(t *testing.T) {
 	})
 }
 
-// The new voter is not the canary of the second rollout, so the hosts get other commands than in the first.
+// A backup is made before a rollout starts, and restored after the hosts have run it. The new voter
+// is not the canary of the second rollout, so the hosts get other commands than in the first. They
+// must still run it only once.
 func TestRestoreDoesNotRepeatLostRollout(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -157,17 +180,19 @@ func TestRestoreDoesNotRepeatLostRollout(t *testing.T) {
 		f.associate("a", everyHost("a 1", fleet.ScheduleOnce))
 		time.Sleep(10 * time.Second)
 		b, _ := f.Backup()
-		if f.count("", "a 1") > 0 {
-			f.T.Fatal("the rollout did not wait for a canary")
+		if n := f.count("", "a 1"); n > 0 {
+			f.T.Fatalf("%d hosts ran it before the backup, want the rollout to wait for a canary", n)
 		}
+
 		f.Start("n2")
 		f.Start("n3")
 		f.Await(5*time.Minute, "the canary finishes", func() bool { return f.count("", "a 1") > 1 })
 		f.Crash("n1")
 		f.Restore(b, f.applications("", "a 1")[0].host)
 		time.Sleep(6 * time.Minute)
+
 		if n2, n3 := f.count("n2", "a 1"), f.count("n3", "a 1"); n2 != 1 || n3 != 1 {
-			f.T.Errorf("n2 ran it %d times, and n3 %d times", n2, n3)
+			f.T.Errorf("n2 ran it %d times and n3 %d times, want once each", n2, n3)
 		}
 	})
 }

@@ -41,6 +41,7 @@ type crowd struct {
 	beats, runs, sends atomic.Int64
 }
 
+// A lightHost is one host of a crowd.
 type lightHost struct {
 	*crowd
 	id     fleet.NodeID
@@ -69,10 +70,12 @@ func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 	return err
 }
 
+// beat sends one heartbeat to a voter.
 func (h *lightHost) beat(ctx context.Context, voter *voter.Voter) {
 	trust := h.Trust()
 	req := &rpc.HeartbeatRequest{
-		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
+		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch,
+		ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
 	}
 	if resp, err := voter.Responder.Respond(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)
@@ -88,6 +91,7 @@ func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 		if i%1000 == 0 {
 			token = f.token(1000, ssm.Tag{Key: "role", Value: "web"})
 		}
+
 		key, err := identity.GenerateKey()
 		testcheck.NoError(f.T, err)
 		request, err := identity.NewJoinRequest(identity.JoinPayload{
@@ -95,6 +99,7 @@ func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 			Address: fmt.Sprintf("10.1.%d.%d:%d", i/250, i%250+1, sim.Port), Epoch: uint32(f.Now().Unix()),
 		}, key, token.Code)
 		testcheck.NoError(f.T, err)
+
 		answer, err := leader.Propose(f.T.Context(), &entry.Enrol{Stamp: leader.Stamp().UnixNano(), Request: request})
 		testcheck.NoError(f.T, err)
 		testcheck.NoError(f.T, answer.Err)
@@ -109,13 +114,19 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 	ctx, cancel := context.WithCancel(f.T.Context())
 	var wg sync.WaitGroup
 	byAddress, listeners := map[string]fleet.NodeID{}, map[fleet.NodeID]string{}
+
 	for i, id := range ids {
-		h, machine := &lightHost{crowd: c, id: id, dir: f.DataDir(string(id))}, f.Net.Host(fmt.Sprintf("10.1.%d.%d", i/250, i%250+1))
+		h := &lightHost{crowd: c, id: id, dir: f.DataDir(string(id))}
+		machine := f.Net.Host(fmt.Sprintf("10.1.%d.%d", i/250, i%250+1))
 		h.client = rpc.NewClient(func(ctx context.Context, voter fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 			return machine.DialContext(ctx, "tcp", listeners[voter])
 		})
-		h.keeper, byAddress[machine.Addr().String()], hosts = statemanager.New(h, h), id, append(hosts, h)
+		h.keeper = statemanager.New(h, h)
+		byAddress[machine.Addr().String()] = id
+		hosts = append(hosts, h)
 	}
+
+	// Each voter serves the crowd on a second port, and identifies a host by its address.
 	for name, n := range f.Nodes {
 		l, err := f.Hosts[name].Listen("tcp", sim.Port+1)
 		testcheck.NoError(f.T, err)
@@ -124,25 +135,31 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
 		})
 		sim.QuorumPart[*statemanager.Assigner](n.Voter()).Answer(s)
-		c.voters, listeners[n.ID()] = append(c.voters, n.Voter()), l.Addr().String()
+		c.voters = append(c.voters, n.Voter())
+		listeners[n.ID()] = l.Addr().String()
 		wg.Go(func() { _ = s.Serve(ctx, l) })
 	}
+
+	// The heartbeats of the hosts are spread evenly over the interval.
 	for i, h := range hosts {
 		wg.Go(func() { _ = h.keeper.Run(ctx) })
 		wg.Go(func() {
 			defer h.client.Close()
-			for wait := liveness.HeartbeatInterval * time.Duration(i) / time.Duration(len(hosts)); sleep.For(ctx, wait); wait = liveness.HeartbeatInterval {
+			offset := liveness.HeartbeatInterval * time.Duration(i) / time.Duration(len(hosts))
+			for wait := offset; sleep.For(ctx, wait); wait = liveness.HeartbeatInterval {
 				h.beat(ctx, c.voters[i%3])
 				h.beat(ctx, c.voters[(i+1)%3])
 			}
 		})
 	}
+
 	return c, hosts, func() {
 		cancel()
 		wg.Wait()
 	}
 }
 
+// cpuOf returns the processor time that the whole process uses while work runs.
 func cpuOf(t *testing.T, work func()) time.Duration {
 	t.Helper()
 	var before, after syscall.Rusage
@@ -152,7 +169,8 @@ func cpuOf(t *testing.T, work func()) time.Duration {
 	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
 }
 
-// TestUnchangedAssociationsWriteNoLogEntries is also a benchmark: use -v and -light-hosts.
+// Scheduled runs that change nothing cost the quorum nothing: the log grows no faster with ten
+// associations than with none. This is also a benchmark: use -v and -light-hosts.
 func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 	testcheck.Longest(t)
 	var entries []uint64
@@ -165,13 +183,17 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 			c, hosts, stop := f.startCrowd(f.enrolWeb(*lightHosts))
 			defer stop()
 			time.Sleep(30 * time.Second)
+
+			// In two minutes, each host runs each association once.
 			fsm := c.voters[0].Member.FSM
 			index, beats, runs, sends := fsm.Applied(), c.beats.Load(), c.runs.Load(), c.sends.Load()
 			time.Sleep(2 * time.Minute)
 			index, beats, runs, sends = fsm.Applied()-index, c.beats.Load()-beats, c.runs.Load()-runs, c.sends.Load()-sends
-			if entries = append(entries, index); runs != int64(n*len(hosts)) || sends != 0 {
+			entries = append(entries, index)
+			if runs != int64(n*len(hosts)) || sends != 0 {
 				f.T.Errorf("%d runs and %d inventory reports, want %d and none", runs, sends, n*len(hosts))
 			}
+
 			round := cpuOf(f.T, func() {
 				for _, h := range slices.Repeat(hosts, 5) {
 					h.beat(f.T.Context(), c.voters[0])
@@ -182,6 +204,7 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 			if n == 0 {
 				return
 			}
+
 			index, began := fsm.Applied(), time.Now()
 			change := cpuOf(f.T, func() {
 				f.pause("a0", true)
@@ -190,10 +213,12 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 					return len(hosts) == 0
 				})
 			})
-			f.T.Logf("a pause reached all hosts in %s, with %d log entries and %s of CPU for voters and hosts", time.Since(began), fsm.Applied()-index, change)
+			f.T.Logf("a pause reached all hosts in %s, with %d log entries and %s of CPU for voters and hosts",
+				time.Since(began), fsm.Applied()-index, change)
 		})
 	}
+
 	if len(entries) == 2 && entries[1] > entries[0] {
-		t.Errorf("%d log entries with associations, and %d without", entries[1], entries[0])
+		t.Errorf("got %d log entries with associations, want at most the %d without", entries[1], entries[0])
 	}
 }
