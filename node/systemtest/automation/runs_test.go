@@ -11,11 +11,21 @@ import (
 	"fleet/node/sim"
 )
 
+// removeDefinition removes a definition that has one version.
 func removeDefinition(f *sim.Fleet, typ, name string) {
 	f.T.Helper()
 	f.Define(typ, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: 1, Remove: true}})
 }
 
+// startWindowNow starts a run of a window by hand, and returns its ID.
+func startWindowNow(f *sim.Fleet, name string) string {
+	f.T.Helper()
+	var started fleet.SignalExecutionResult
+	f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: name}, &started)
+	return started.ExecutionId
+}
+
+// scheduledRunID returns the ID of a window's run that is due at f.Hour(hour).
 func scheduledRunID(f *sim.Fleet, name string, hour int) string {
 	return fleet.ScheduledID(f.Credential.Fleet, name, f.Hour(hour).UnixNano())
 }
@@ -31,6 +41,7 @@ func awaitRecord(f *sim.Fleet, id string, cond func(*fleet.Execution) bool) (run
 		e := leader.Voter().Store().Execution(id)
 		return e != nil && cond(&e.Execution)
 	})
+
 	var result fleet.DescribeExecutionsResult
 	f.Call("DescribeExecutions", fleet.DescribeExecutionsRequest{ExecutionId: id}, &result)
 	return result.Executions[0]
@@ -48,17 +59,22 @@ func firstCommand(f *sim.Fleet, id string) fleet.CommandID {
 func awaitRunEnd(f *sim.Fleet, id string) fleet.ExecutionView {
 	f.T.Helper()
 	run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
+
 	for _, step := range run.Steps {
 		if begun := f.TotalRuns(step.CommandId); begun < step.Hosts.Succeeded || begun > step.Hosts.Succeeded+step.Hosts.Failed {
-			f.T.Errorf("%d hosts ran the step %+v", begun, step)
+			f.T.Errorf("%d hosts ran the step %+v, want all that succeeded and at most those that failed too", begun, step)
 		}
+
 		for name := range f.Hosts {
 			if n := timesTaskRan(f, run, step.Task, name); n > 1 {
-				f.T.Errorf("%s ran task %s %d times: %+v", name, step.Task, n, run)
+				f.T.Errorf("%s ran task %s %d times, want at most once: %+v", name, step.Task, n, run)
 			}
+
 			at, n := f.LastRun(step.CommandId, name)
-			if at = at.Add(time.Until(f.Now())); n > 0 && (at.Before(sim.TimeOf(run.Due)) || !at.Before(sim.TimeOf(run.StartBy))) {
-				f.T.Errorf("%s started task %s at %s, outside %s to %s", name, step.Task, at, sim.TimeOf(run.Due), sim.TimeOf(run.StartBy))
+			at = at.Add(time.Until(f.Now())) // from virtual time to the fleet's clocks
+			due, cutoff := sim.TimeOf(run.Due), sim.TimeOf(run.StartBy)
+			if n > 0 && (at.Before(due) || !at.Before(cutoff)) {
+				f.T.Errorf("%s started task %s at %s, want from %s to %s", name, step.Task, at, due, cutoff)
 			}
 		}
 	}
@@ -94,6 +110,7 @@ func checkNothingElseRan(f *sim.Fleet) (processes int) {
 			listed[string(step.CommandId)] = true
 		}
 	}
+
 	runs := f.AllRuns()
 	for target, n := range runs {
 		if inHistory := listed[string(target.Command)]; n != 1 || !inHistory {

@@ -27,11 +27,12 @@ func isolateAt(f *sim.Fleet, point failpoint.Point, n int32) string {
 		}
 	})
 	defer f.OnFailpoint(nil)
+
 	select {
 	case name := <-struck:
 		return name
 	case <-time.After(3 * time.Minute):
-		f.T.Fatalf("record %d did not reach %s", n, point)
+		f.T.Fatalf("record %d did not reach %s in 3m, want the leader isolated there", n, point)
 		return ""
 	}
 }
@@ -42,6 +43,7 @@ func replaceLeader(f *sim.Fleet, r *rand.Rand, old string) {
 	if restart {
 		f.Crash(old)
 	}
+
 	f.AwaitLeaderOtherThan(old)
 	time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
 	f.Net.HealAll()
@@ -55,26 +57,29 @@ func replaceLeader(f *sim.Fleet, r *rand.Rand, old string) {
 func expectOnEveryHost(f *sim.Fleet, id string) fleet.ExecutionView {
 	f.T.Helper()
 	run := awaitRunEnd(f, id)
+
 	tasks := map[string]int{}
 	for _, step := range run.Steps {
 		if step.CommandId == "" {
-			f.T.Fatalf("a step sent no command: %+v", run)
+			f.T.Fatalf("got %+v, want a command for every step", run)
 		}
 		_, states := f.AwaitCommand(step.CommandId)
 		tasks[step.Task] += len(states)
 		for name, s := range states {
-			if s != fleet.Interrupted && (s != fleet.Success || f.TimesRun(step.CommandId, name) != 1) {
-				f.T.Errorf("task %s is %s on %s: %+v", step.Task, s, name, run)
+			runs := f.TimesRun(step.CommandId, name)
+			if s != fleet.Interrupted && (s != fleet.Success || runs != 1) {
+				f.T.Errorf("task %s is %s on %s after %d runs, want Success after one, or Interrupted: %+v", step.Task, s, name, runs, run)
 			}
 		}
 	}
+
 	for task, hosts := range tasks {
 		if hosts != len(f.Nodes) {
-			f.T.Errorf("task %s was sent to %d hosts: %+v", task, hosts, run)
+			f.T.Errorf("task %s was sent to %d hosts, want %d: %+v", task, hosts, len(f.Nodes), run)
 		}
 	}
 	if len(tasks) == 0 {
-		f.T.Errorf("nothing ran: %+v", run)
+		f.T.Errorf("got %+v, want at least one step", run)
 	}
 	return run
 }
@@ -89,6 +94,8 @@ func TestWindowsThroughANight(t *testing.T) {
 		t, windows := f.T, []string{"canary", "paced"}
 		f.CreateWindow("canary", sim.HourlyWindow(fleet.WindowTask{Name: "only", Canary: 1}))
 		f.CreateWindow("paced", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "3"}, fleet.WindowTask{Name: "second"}))
+
+		// In each of the first six hours, the leader is lost at another point of the runs.
 		hour := 0
 		around := func(offset time.Duration) func() string {
 			return func() string {
@@ -115,7 +122,8 @@ func TestWindowsThroughANight(t *testing.T) {
 			replaceLeader(f, r, fault.isolate())
 			for _, name := range windows {
 				run := expectOnEveryHost(f, scheduledRunID(f, name, hour))
-				t.Logf("%02d:00 leader lost %s: %s %s after %s", hour, fault.when, name, run.Status, sim.TimeOf(run.Ended).Sub(f.Hour(hour)).Round(time.Second))
+				took := sim.TimeOf(run.Ended).Sub(f.Hour(hour)).Round(time.Second)
+				t.Logf("%02d:00 leader lost %s: %s %s after %s", hour, fault.when, name, run.Status, took)
 			}
 		}
 
@@ -129,31 +137,36 @@ func TestWindowsThroughANight(t *testing.T) {
 			f.Start("n1")
 			f.Start("n2")
 		}
+
+		// The quorum is lost until after the cutoff of 08:00. One record covers both missed runs.
 		loseQuorum()
 		f.JumpTo(f.Hour(7).Add(5 * time.Minute))
-		if got := sim.WarningMessage(f.Nodes["n3"].LocalStatus().Warnings, warning.WindowStuck.Code); !strings.Contains(got, "its scheduled time has passed") {
-			t.Errorf("warning on a voter that does not lead: %q", got)
+		stuck := sim.WarningMessage(f.Nodes["n3"].LocalStatus().Warnings, warning.WindowStuck.Code)
+		if want := "its scheduled time has passed"; !strings.Contains(stuck, want) {
+			t.Errorf("a voter that does not lead warns %q, want %q", stuck, want)
 		}
 		regainQuorum(f.Hour(8).Add(45 * time.Minute))
 		for _, name := range windows {
 			run := expectRun(f, scheduledRunID(f, name, 8), fleet.ExecutionMissed, "also covers the run before it")
-			if !strings.HasSuffix(run.Reason, "the fleet had no quorum, or the clocks were changed") {
-				t.Errorf("reason for a missed run: %s", run.Reason)
+			if want := "the fleet had no quorum, or the clocks were changed"; !strings.HasSuffix(run.Reason, want) {
+				t.Errorf("a missed run has the reason %q, want it to end with %q", run.Reason, want)
 			}
 			t.Logf("07:00 and 08:00 without a quorum: %s %s: %s", name, run.Status, run.Reason)
 		}
 		if got := f.Warning(warning.WindowMissed.Code); !strings.Contains(got, "window canary missed its last run") {
-			t.Errorf("warning after a missed run: %q", got)
+			t.Errorf("after a missed run: got the warning %q, want one that canary missed its last run", got)
 		}
 
+		// The quorum returns before the cutoff, so the runs start late.
 		loseQuorum()
 		regainQuorum(f.Hour(9).Add(20 * time.Minute))
 		for _, name := range windows {
 			run := expectOnEveryHost(f, scheduledRunID(f, name, 9))
-			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, sim.TimeOf(run.Started).Sub(f.Hour(9)).Round(time.Second))
+			late := sim.TimeOf(run.Started).Sub(f.Hour(9)).Round(time.Second)
+			t.Logf("09:00 without a quorum until 09:20: %s %s, started %s late", name, run.Status, late)
 		}
 		if got := f.Warning(warning.WindowMissed.Code); got != "" {
-			t.Errorf("warning after a late run: %q", got)
+			t.Errorf("after a late run: got the warning %q, want none", got)
 		}
 
 		// The first step is committed, but no host gets it before the cutoff.
@@ -164,8 +177,10 @@ func TestWindowsThroughANight(t *testing.T) {
 		f.Net.HealAll()
 		expectRun(f, scheduledRunID(f, "paced", 10), fleet.ExecutionMissed, "")
 		run := awaitRunEnd(f, scheduledRunID(f, "canary", 10))
-		if run.Status == fleet.ExecutionSuccess || len(run.Steps) == 0 || f.TotalRuns(run.Steps[0].CommandId) > 0 {
-			t.Errorf("a run that was interrupted until after the cutoff: %+v", run)
+		if run.Status == fleet.ExecutionSuccess || len(run.Steps) == 0 {
+			t.Errorf("interrupted until after the cutoff: got %+v, want a step and no Success", run)
+		} else if n := f.TotalRuns(run.Steps[0].CommandId); n > 0 {
+			t.Errorf("%d hosts started after the cutoff, want 0: %+v", n, run)
 		}
 		t.Logf("10:00 quorum lost after the first commit until 10:31: canary %s: %s", run.Status, run.Reason)
 

@@ -29,10 +29,10 @@ func TestWindowsAfterRestore(t *testing.T) {
 		t.Run(when, func(t *testing.T) {
 			sim.Run(t, 1, 3, sim.Options{}, func(f *sim.Fleet) {
 				t := f.T
+
+				// n1 signs a run, and is then replaced as the voter.
 				f.CreateWindow("removed", sim.HourlyWindow(fleet.WindowTask{Name: "only"}))
-				var started fleet.SignalExecutionResult
-				f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "removed"}, &started)
-				expectOnEveryHost(f, started.ExecutionId)
+				expectOnEveryHost(f, startWindowNow(f, "removed"))
 				removeDefinition(f, fleet.WindowType, "removed")
 				f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
 				f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.PlanReplacement(c, "n1", "n2", false) })
@@ -43,8 +43,11 @@ func TestWindowsAfterRestore(t *testing.T) {
 				w.Targets[0].ExcludeIds = []fleet.NodeID{f.ID("n2")}
 				f.CreateWindow("w", w)
 				f.Define(fleet.FreezeType, client.Change{
-					DefineItem: fleet.DefineItem{Name: "later"}, Content: []byte(`{"Periods":[{"From":"2001-01-01T00:00:00Z","Until":"2001-01-02T00:00:00Z"}]}`),
+					DefineItem: fleet.DefineItem{Name: "later"},
+					Content:    []byte(`{"Periods":[{"From":"2001-01-01T00:00:00Z","Until":"2001-01-02T00:00:00Z"}]}`),
 				})
+
+				// Make the backup, and let the run finish.
 				f.JumpBeforeHour(1)
 				id := scheduledRunID(f, "w", 1)
 				if when == "during a run" {
@@ -63,7 +66,7 @@ func TestWindowsAfterRestore(t *testing.T) {
 				if when == "during a run" {
 					run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
 					if run.Status != fleet.ExecutionFailed || !strings.Contains(run.Reason, "the fleet was restored") || run.Hosts.Failed == 0 {
-						t.Errorf("the interrupted run: %+v", run)
+						t.Errorf("the interrupted run is %+v, want it Failed by the restore, with failed hosts", run)
 					}
 					t.Logf("%s: %s", run.Status, run.Reason)
 				} else {
@@ -72,6 +75,8 @@ func TestWindowsAfterRestore(t *testing.T) {
 				if got := f.Executions("removed"); !reflect.DeepEqual(got, history) {
 					t.Errorf("history after the restore: %+v, want %+v", got, history)
 				}
+
+				// The next run is normal. Its two tasks are the only processes since the restore.
 				f.JumpBeforeHour(2)
 				expectOnEveryHost(f, scheduledRunID(f, "w", 2))
 				total := 0
@@ -107,23 +112,34 @@ func TestVotersChangeDuringARun(t *testing.T) {
 	sim.Run(t, 1, 3, sim.Options{}, func(f *sim.Fleet) {
 		f.SetRunTime(10 * time.Second)
 		f.CreateWindow("w", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
+
+		// during starts a run, changes the quorum while two hosts run its first task, and returns its ID.
 		during := func(plan func(*client.Client, string) *fleet.ChangeQuorumRequest) string {
-			var started fleet.SignalExecutionResult
-			f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "w"}, &started)
-			command := firstCommand(f, started.ExecutionId)
+			id := startWindowNow(f, "w")
+			command := firstCommand(f, id)
 			f.Await(10*time.Minute, "two hosts start", func() bool { return f.TotalRuns(command) == 2 })
-			f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return plan(c, started.ExecutionId) })
-			return started.ExecutionId
+			f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return plan(c, id) })
+			return id
 		}
 		expectFailure := func(id string) {
+			f.T.Helper()
 			run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
 			f.AwaitCommand(run.Steps[0].CommandId)
-			if run.Status != fleet.ExecutionFailed || run.Hosts.Failed == 0 || f.TotalRuns(run.Steps[0].CommandId) != 2 || run.Steps[1].CommandId != "" {
-				f.T.Errorf("%d hosts started: %+v", f.TotalRuns(run.Steps[0].CommandId), run)
+			if run.Status != fleet.ExecutionFailed || run.Hosts.Failed == 0 {
+				f.T.Errorf("got %+v, want it Failed, with failed hosts", run)
+			}
+			if n := f.TotalRuns(run.Steps[0].CommandId); n != 2 {
+				f.T.Errorf("%d hosts started, want only the 2 from before the change: %+v", n, run)
+			}
+			if second := run.Steps[1].CommandId; second != "" {
+				f.T.Errorf("the second task sent the command %s, want none: %+v", second, run)
 			}
 		}
+
+		// After growth to three voters, one signature is too few.
 		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest { return f.PlanGrowth(c, 3) }))
 
+		// Replacing the voter that did not sign leaves both signatures valid.
 		var bystander string
 		expectOnEveryHost(f, during(func(c *client.Client, id string) *fleet.ChangeQuorumRequest {
 			store := f.Nodes["n1"].Voter().Store()
@@ -136,9 +152,12 @@ func TestVotersChangeDuringARun(t *testing.T) {
 			return f.PlanReplacement(c, bystander, "n4", false)
 		}))
 
+		// The leader did sign, so replacing it ends the run.
 		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest {
 			return f.PlanReplacement(c, f.AwaitLeader(), bystander, false)
 		}))
+
+		// The next scheduled run is normal, and the state passes the verification of a backup.
 		f.JumpBeforeHour(1)
 		expectOnEveryHost(f, scheduledRunID(f, "w", 1))
 		checkNothingElseRan(f)
@@ -160,24 +179,26 @@ func TestRefusedTicketIsLoggedOnce(t *testing.T) {
 		f.Crash("n2")
 		f.JumpBeforeHour(1)
 		command := firstCommand(f, scheduledRunID(f, "w", 1))
+
 		f.Crash("n1")
-		if _, err := f.TryRecover("n1", false); err != nil {
-			f.T.Fatal(err)
-		}
+		_, err := f.TryRecover("n1", false)
+		testcheck.NoError(f.T, err)
 		f.Start("n1")
 		f.Start("n2")
+
 		expectRun(f, scheduledRunID(f, "w", 1), fleet.ExecutionFailed, "the fleet was restored")
 		f.AwaitCommand(command)
 		if n := waits.n.Load(); n != 1 {
 			f.T.Errorf("the refusal was logged %d times, want once", n)
 		}
 		if met := f.FailpointsReached(command, "n2"); len(met) > 0 {
-			f.T.Errorf("the host received the command: %v", met)
+			f.T.Errorf("the host reached %v, want no delivery", met)
 		}
 	})
 }
 
-// The restored host becomes the voter, so another host would be the canary.
+// A restore loses a run with a canary. The restored host becomes the voter, so another host would
+// be the canary and the hosts would get new commands. The run must fail instead.
 func TestRestoreDoesNotRepeatCanaryTask(t *testing.T) {
 	t.Parallel()
 	sim.Run(t, 1, 2, sim.Options{}, func(f *sim.Fleet) {
@@ -186,15 +207,18 @@ func TestRestoreDoesNotRepeatCanaryTask(t *testing.T) {
 		b, _ := f.Backup()
 		id := scheduledRunID(f, "w", 1)
 		expectRun(f, id, fleet.ExecutionSuccess, "")
+
 		f.Crash("n1")
 		f.Restore(b, "n2")
+
 		expectRun(f, id, fleet.ExecutionFailed, "hosts may have run this task already")
 		if len(f.AllRuns()) != 3 {
-			f.T.Errorf("the three hosts ran %v", f.AllRuns())
+			f.T.Errorf("got the processes %v, want one on each of the three hosts", f.AllRuns())
 		}
 	})
 }
 
+// A backup is made while a command runs. After the restore, the hosts report their results again.
 func TestRestoreCollectsResults(t *testing.T) {
 	t.Parallel()
 	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
@@ -202,17 +226,24 @@ func TestRestoreCollectsResults(t *testing.T) {
 		c := f.Client()
 		id := f.Send(c)
 		c.Close()
-		f.Await(10*time.Minute, "both hosts accept", func() bool { return f.Nodes["n1"].CommittedState().Command(id).Count(fleet.InProgress) == 2 })
+		f.Await(10*time.Minute, "both hosts accept", func() bool {
+			return f.Nodes["n1"].CommittedState().Command(id).Count(fleet.InProgress) == 2
+		})
 		b, _ := f.Backup()
 		f.AwaitCommand(id)
 		time.Sleep(5 * time.Second)
+
 		f.Crash("n1")
 		f.Restore(b, "n2")
 		f.Start("n1")
-		f.Await(2*time.Minute, "both results return", func() bool { return f.Nodes["n2"].CommittedState().Command(id).Count(fleet.Success) == 2 })
+		f.Await(2*time.Minute, "both results return", func() bool {
+			return f.Nodes["n2"].CommittedState().Command(id).Count(fleet.Success) == 2
+		})
 	})
 }
 
+// A restore shortens the audit trail while a client follows it. The client must get every event of
+// the new trail, although it has already passed their line numbers.
 func TestWatchContinuesAfterRestore(t *testing.T) {
 	t.Parallel()
 	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
@@ -225,6 +256,7 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 			want = append(want, names...)
 		}
 		b, _ := f.Backup()
+
 		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
 		watcher := f.Client()
 		defer watcher.Close()
@@ -232,7 +264,7 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 		restored := make(chan struct{})
 		var watching sync.WaitGroup
 		watching.Go(func() {
-			if err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true, On: []string{"audit"}}, func(batch *client.EventBatch) error {
+			err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true, On: []string{"audit"}}, func(batch *client.EventBatch) error {
 				for _, e := range batch.Events {
 					got = append(got, regexp.MustCompile(`\b(lost|new)\d`).FindAllString(e.Summary(), 1)...)
 				}
@@ -240,10 +272,12 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 					<-restored // the new trail grows past the watch's position
 				}
 				return nil
-			}); ctx.Err() == nil {
-				f.T.Errorf("the watch ended: %v", err)
+			})
+			if ctx.Err() == nil {
+				f.T.Errorf("the watch ended with %v, want it to continue", err)
 			}
 		})
+
 		time.Sleep(time.Second)
 		put("lost1", "lost2", "lost3")
 		time.Sleep(time.Second)
@@ -252,13 +286,17 @@ func TestWatchContinuesAfterRestore(t *testing.T) {
 		put("new1", "new2", "new3", "new4")
 		close(restored)
 		time.Sleep(40 * time.Second)
+
 		cancel()
-		if watching.Wait(); !slices.Equal(got, want) {
-			f.T.Errorf("got %v, want %v", got, want)
+		watching.Wait()
+		if !slices.Equal(got, want) {
+			f.T.Errorf("the watcher saw the windows %v, want %v", got, want)
 		}
 	})
 }
 
+// A run was due between a backup and its restore. The fleet cannot know whether it happened, and its
+// record says so.
 func TestRunThatARestoreLost(t *testing.T) {
 	t.Parallel()
 	sim.Run(t, 1, 1, sim.Options{}, func(f *sim.Fleet) {
@@ -266,12 +304,14 @@ func TestRunThatARestoreLost(t *testing.T) {
 		w.Schedule = sim.Nightly
 		f.CreateWindow("w", w)
 		b, _ := f.Backup()
+
 		f.Crash("n1")
 		f.JumpTo(f.Hour(12))
 		f.Restore(b, "n2")
+
 		f.Await(2*time.Minute, "the run is recorded", func() bool { return len(f.Executions("w")) > 0 })
 		if run := f.Executions("w")[0]; run.Status != fleet.ExecutionMissed || !strings.Contains(run.Reason, "it may have run") {
-			f.T.Errorf("the run is %s: %s", run.Status, run.Reason)
+			f.T.Errorf("the run is %s with the reason %q, want Missed, and that it may have run", run.Status, run.Reason)
 		}
 	})
 }
