@@ -33,13 +33,15 @@ type findingsFleet struct {
 func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Content) {
 	f.T.Helper()
 	n := f.Nodes[host]
-	r, contents := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.Now().UnixNano()}, map[fleet.Digest][]byte{}
+	r := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.Now().UnixNano()}
+	contents := map[fleet.Digest][]byte{}
 	for _, typ := range slices.Sorted(maps.Keys(parts)) {
 		packed, err := parts[typ].Pack()
 		testcheck.NoError(f.T, err)
 		contents[fleet.Sum(packed)] = packed
 		r.Parts = append(r.Parts, inventoryspec.Part{Type: typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: r.Made})
 	}
+
 	list, err := inventory.ParseReport(r.Sign(n.Key()))
 	testcheck.NoError(f.T, err)
 	for _, voter := range f.Nodes {
@@ -49,47 +51,60 @@ func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Conte
 	}
 }
 
+// reportPackage reports that a host has only this package.
 func (f *findingsFleet) reportPackage(host, name string) {
 	f.T.Helper()
 	f.report(host, map[string]inventoryspec.Content{"AWS:Application": inventoryspec.Rows([]inventoryspec.Application{{Name: name}})})
 }
 
-// events describes the compliance events after an audit line, as a principal sees them.
+// events describes the compliance events after an audit line, as a principal sees them. It also
+// checks that the trail does not contain "confidential", which the tests put into hosts' reports.
 func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) {
 	f.T.Helper()
 	store := f.store()
 	visible := scope.VisibleEvents(store, by)
 	trail := f.Nodes[f.AwaitLeader()].Voter().Trail()
+
 	testcheck.NoError(f.T, trail.Read(f.T.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
 		if strings.Contains(string(line), "confidential") {
-			f.T.Errorf("a host's data is in the trail: %s", line)
+			f.T.Errorf("got the audit line %s, want none with a host's data", line)
 		}
+
 		list, err := visible(line)
 		for _, e := range list {
-			text := e.Text(fleet.EventHostName) + " "
-			switch e.DetailType {
-			case rendered.TypeCompliance:
-				text += e.Text("rule") + " " + e.Text("compliance-status")
-			case rendered.TypeHostAssociation:
-				text += e.Text("association-name") + " is " + e.Text("detailed-status")
-			case rendered.TypeFindings:
-				finding := e.Detail["findings"].([]any)[0].(map[string]any)
-				text += fmt.Sprint(finding["GeneratorId"], " ", finding["Compliance"].(map[string]any)["Status"], " ", finding["RecordState"])
-				if p, ok := finding["PatchSummary"].(map[string]any); ok {
-					text += fmt.Sprint(" missing=", p["MissingCount"])
-				}
-			default:
-				continue
+			if text, ok := describeComplianceEvent(e); ok {
+				all = append(all, text)
 			}
-			if e.Failure() {
-				text += " (failure)"
-			}
-			all = append(all, text)
 		}
 		return err
 	}))
+
 	slices.Sort(all)
 	return all
+}
+
+// describeComplianceEvent returns one line for an event, or false if it is not about compliance.
+func describeComplianceEvent(e rendered.Event) (string, bool) {
+	text := e.Text(fleet.EventHostName) + " "
+	switch e.DetailType {
+	case rendered.TypeCompliance:
+		text += e.Text("rule") + " " + e.Text("compliance-status")
+	case rendered.TypeHostAssociation:
+		text += e.Text("association-name") + " is " + e.Text("detailed-status")
+	case rendered.TypeFindings:
+		finding := e.Detail["findings"].([]any)[0].(map[string]any)
+		text += fmt.Sprint(finding["GeneratorId"], " ", finding["Compliance"].(map[string]any)["Status"], " ", finding["RecordState"])
+		if p, ok := finding["PatchSummary"].(map[string]any); ok {
+			text += fmt.Sprint(" missing=", p["MissingCount"])
+		}
+	default:
+		return "", false
+	}
+
+	if e.Failure() {
+		text += " (failure)"
+	}
+	return text, true
 }
 
 // expectEvents waits for an evaluation, and requires exactly these new events.
@@ -97,13 +112,14 @@ func (f *findingsFleet) expectEvents(when string, wait time.Duration, want ...st
 	f.T.Helper()
 	time.Sleep(wait)
 	got := f.events(f.read, &fleet.Operator{Name: "tester", May: []string{policy.All}})
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		f.T.Errorf("%s: events %q, want %q", when, got, want)
 	}
 	f.read = f.store().Audit().Seq
 }
 
-// expectCounts requires that exactly one voter has metrics of compliance.
+// expectCounts requires that exactly one voter has metrics of compliance, and that they are recent.
 func (f *findingsFleet) expectCounts(when string, want ...findingspec.RuleCount) {
 	f.T.Helper()
 	var got []*findingspec.Evaluation
@@ -112,15 +128,26 @@ func (f *findingsFleet) expectCounts(when string, want ...findingspec.RuleCount)
 			got = append(got, c)
 		}
 	}
-	if len(got) != 1 || !slices.Equal(got[0].Rules, want) || f.Now().Sub(got[0].Time) > 6*time.Minute {
-		f.T.Fatalf("%s: %d voters have metrics, want one with %+v: %+v", when, len(got), want, append(got, nil)[0])
+
+	if len(got) != 1 {
+		f.T.Fatalf("%s: %d voters have metrics, want one", when, len(got))
+	}
+	if !slices.Equal(got[0].Rules, want) {
+		f.T.Fatalf("%s: got the counts %+v, want %+v", when, got[0].Rules, want)
+	}
+	if age := f.Now().Sub(got[0].Time); age > 6*time.Minute {
+		f.T.Fatalf("%s: the evaluation is %s old, want at most 6m", when, age)
 	}
 }
 
+// putRule stores the next version of a compliance rule.
 func (f *findingsFleet) putRule(name, text string) {
-	f.Define(definition.RuleType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: f.version(definition.RuleType, name)}, Content: []byte(text)})
+	item := fleet.DefineItem{Name: name, Expect: f.version(definition.RuleType, name)}
+	f.Define(definition.RuleType, client.Change{DefineItem: item, Content: []byte(text)})
 }
 
+// Hosts break a rule and are fixed. Each real change is one event. A new leader, an offline host and
+// a broken rule change only the counts, and a removal archives the findings.
 func TestFindingsOfRules(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -137,7 +164,8 @@ func TestFindingsOfRules(t *testing.T) {
 			f.reportPackage(host, "agent")
 		}
 		f.reportPackage("n4", "confidential")
-		f.putRule("agent", "-- severity: high\nSELECT node, Name FROM application WHERE Name != 'agent' UNION SELECT node, '' FROM node WHERE reported IS NULL")
+		f.putRule("agent", "-- severity: high\n"+
+			"SELECT node, Name FROM application WHERE Name != 'agent' UNION SELECT node, '' FROM node WHERE reported IS NULL")
 		f.expectEvents("before the first report of n5", soon, "n4 agent non_compliant", "n4 fleet/agent FAILED ACTIVE")
 		f.reportPackage("n5", "confidential")
 		f.expectEvents("after it", soon, "n5 agent non_compliant", "n5 fleet/agent FAILED ACTIVE")
@@ -168,11 +196,13 @@ func TestFindingsOfRules(t *testing.T) {
 		f.expectEvents("without the rule", soon, "n4 fleet/agent PASSED ARCHIVED")
 		f.expectCounts("without the rule")
 		if left := f.store().Conditions("finding/"); len(left) > 0 {
-			t.Errorf("%d conditions remain, such as %+v", len(left), left[0])
+			t.Errorf("%d conditions remain, such as %+v; want none", len(left), left[0])
 		}
 	})
 }
 
+// Hosts report the states of two associations and their missing patches. Each change becomes events,
+// and a repeated report writes nothing.
 func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 	t.Parallel()
 	withState(t, 1, 1, sim.Options{}, func(s *stateFleet) {
@@ -180,6 +210,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		const soon = 30 * time.Second
 		f.activate("web-ntp", everyHost("ntp", sim.Nightly))
 		f.activate("other", everyHost("other", sim.Nightly))
+
 		report := func(host string, status fleet.SyncStatus, missing int) {
 			rows := f.Nodes[host].Associations.Status()
 			for i := range rows {
@@ -194,17 +225,20 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 				}}),
 			})
 		}
+		// both fills each form with the names of both associations.
 		both := func(host string, forms ...string) (all []string) {
 			for _, form := range forms {
 				all = append(all, host+" "+fmt.Sprintf(form, "web-ntp"), host+" "+fmt.Sprintf(form, "other"))
 			}
 			return all
 		}
+
 		failed := []string{"%s is Failed (failure)", "state:%s non_compliant", "fleet/state:%s FAILED ACTIVE"}
 		report("n1", fleet.SyncFailed, 0)
 		report("n2", fleet.SyncFailed, 0)
 		f.expectEvents("failed", soon, append(both("n1", failed...), both("n2", failed...)...)...)
 
+		// A role holder sees only its own host and its own association.
 		c := f.Client()
 		f.LabelAsWeb(c, "n2")
 		c.Close()
@@ -220,8 +254,9 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		report("n2", fleet.SyncFailed, 0)
 		f.expectEvents("failed again", 11*time.Minute)
 		if after := f.store().Audit().Seq; after != before {
-			t.Errorf("an unchanged fleet wrote %d lines", after-before)
+			t.Errorf("an unchanged fleet wrote %d audit lines, want 0", after-before)
 		}
+
 		report("n2", fleet.SyncDrifted, 2)
 		f.expectEvents("drifted", soon, append(both("n2", "%s is Drifted", "fleet/state:%s FAILED ACTIVE"),
 			"n2 fleet:patches non_compliant", "n2 fleet/fleet:patches FAILED ACTIVE missing=2")...)
@@ -230,6 +265,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		report("n2", fleet.SyncCorrected, 0)
 		f.expectEvents("recovered", soon, append(both("n2", "%s is Compliant", "state:%s compliant", "fleet/state:%s PASSED ACTIVE"),
 			"n2 fleet:patches compliant", "n2 fleet/fleet:patches PASSED ACTIVE missing=0")...)
+
 		f.pause("web-ntp", true)
 		removeDefinition(f.Fleet, fleet.AssociationType, "other")
 		f.expectEvents("paused and removed", soon, "n1 fleet/state:other FAILED ARCHIVED", "n2 fleet/state:other PASSED ARCHIVED")

@@ -15,6 +15,8 @@ import (
 	"fleet/node/spec/warning"
 )
 
+// A host that confirms its recording policies gets every change at once, even while a voter is
+// silent, and remembers them across a restart.
 func TestRecordingPolicy(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -26,15 +28,18 @@ func TestRecordingPolicy(t *testing.T) {
 			began := time.Now()
 			got, err := f.Nodes["n4"].ConfirmRecordingPolicies(f.T.Context())
 			if took := time.Since(began); fmt.Sprint(got) != want || err != nil || took > 500*time.Millisecond {
-				f.T.Errorf("%s: got %v, %v after %s; want %s", when, got, err, took, want)
+				f.T.Errorf("%s: got %v, %v after %s; want %s within 500ms", when, got, err, took, want)
 			}
 		}
 		put := func(syslog bool) {
 			_, err := sessions.PutRecordingPolicy(f.T.Context(), c, "web", fleet.RecordingPolicy{
-				Labels: []fleet.LabelFilter{{Key: "role"}}, Auditors: []string{"age1mupxlej3jzc8eafj0plzefwn0y97gll2fr3yvjn0vcqqnur965sq04xr8u"}, Syslog: syslog,
+				Labels:   []fleet.LabelFilter{{Key: "role"}},
+				Auditors: []string{"age1mupxlej3jzc8eafj0plzefwn0y97gll2fr3yvjn0vcqqnur965sq04xr8u"},
+				Syslog:   syslog,
 			}, nil)
 			testcheck.NoError(f.T, err)
 		}
+
 		put(false)
 		expect("without the label", "[]")
 		f.LabelAsWeb(c, "n4")
@@ -43,9 +48,10 @@ func TestRecordingPolicy(t *testing.T) {
 		expect("right after a change", "[web:2]")
 		time.Sleep(time.Minute)
 		if warning := f.Warning(warning.SessionsNotRecorded.Code); warning != "" {
-			f.T.Errorf("unexpected warning: %s", warning)
+			f.T.Errorf("got the warning %q, want none while the host records", warning)
 		}
 
+		// Status warns about a host that is too old to record.
 		id := f.ID("n4")
 		f.Crash("n4")
 		time.Sleep(time.Second)
@@ -53,14 +59,15 @@ func TestRecordingPolicy(t *testing.T) {
 			f.Nodes[name].Seen.Record(id, presence.Seen{LastSeen: f.Nodes[name].Now()})
 		}
 		if warning := f.Warning(warning.SessionsNotRecorded.Code); !strings.Contains(warning, "n4: the agent needs an upgrade") {
-			f.T.Errorf("the warning about an earlier release is %q", warning)
+			f.T.Errorf("got the warning %q, want one that n4 needs an upgrade", warning)
 		}
 
 		f.Net.Isolate(f.Hosts["n4"])
 		f.Start("n4")
 		if got := fmt.Sprint(f.Nodes["n4"].RecordingPolicies()); got != "[web:2]" {
-			f.T.Errorf("after a restart without voters: %s", got)
+			f.T.Errorf("after a restart without voters: got %s, want [web:2]", got)
 		}
+
 		f.Net.HealAll()
 		time.Sleep(time.Minute)
 		for _, name := range voters {
@@ -70,6 +77,7 @@ func TestRecordingPolicy(t *testing.T) {
 			}
 		}
 		expect("with a silent voter", "[web:2]")
+
 		f.Net.HealAll()
 		time.Sleep(time.Minute)
 		_, err := definitions.Remove(f.T.Context(), c, fleet.RecordingPolicyType, []string{"web"})

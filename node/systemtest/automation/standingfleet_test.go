@@ -47,6 +47,7 @@ var (
 	onBackups    = fleet.AccessRule{Operations: []string{"ScheduleBackup", "CreateBackup"}}
 )
 
+// withStandingWork is like sim.Run, for a standingFleet.
 func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 	t.Helper()
 	withState(t, 1, 2, sim.Options{}, func(s *stateFleet) {
@@ -58,15 +59,19 @@ func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 		f.role("archive", onBackups)
 		f.account("svc", "team", 0)
 		f.account("archiver", "archive", 0)
+
 		f.keep("Document", "job", jobDocument)
 		f.keepOwned()
+
 		key, err := age.GenerateX25519Identity()
 		testcheck.NoError(t, err)
 		recipients := []string{key.Recipient().String()}
 		f.keep(fleet.RecordingPolicyType, "recording", fleet.RecordingPolicy{Labels: production[0].Labels, Auditors: recipients})
 		f.Call("ScheduleBackup", map[string]any{
-			"Name": "backup", "Schedule": "cron(0 4 1 * ? *)", "Directory": f.T.TempDir(), "Keep": 1, "Recipients": recipients, "Owner": "archiver",
+			"Name": "backup", "Schedule": "cron(0 4 1 * ? *)", "Directory": f.T.TempDir(), "Keep": 1,
+			"Recipients": recipients, "Owner": "archiver",
 		}, nil)
+
 		time.Sleep(2 * time.Minute)
 		test(f)
 	})
@@ -76,7 +81,9 @@ func withStandingWork(t *testing.T, test func(f *standingFleet)) {
 func (f *standingFleet) keepOwned() {
 	f.T.Helper()
 	pins := f.keepWindow("")
-	f.keep(fleet.AssociationType, "association", fleet.Association{Document: "job", Pinned: pins, Targets: production, Schedule: "rate(300 days)"})
+	f.keep(fleet.AssociationType, "association", fleet.Association{
+		Document: "job", Pinned: pins, Targets: production, Schedule: "rate(300 days)",
+	})
 	f.keep(fleet.RunbookType, "runbook", jobRunbook)
 	f.keep(fleet.GrantType, "/app", fleet.ReadGrant{Readers: []fleet.Reader{{Labels: map[string]string{"env": "prod"}}}})
 	f.keep(fleet.NotificationType, "notification", fleet.Notification{On: []string{"session"}, Webhook: &unusedWebhook, Proxy: unusedProxy})
@@ -89,12 +96,14 @@ var (
 	unusedProxy   = "http://proxy.invalid"
 )
 
+// keepWindow stores the window with an end date, or "" for none. It returns the pins of its task.
 func (f *standingFleet) keepWindow(end string) map[string]fleet.DocumentPin {
 	f.T.Helper()
 	job := f.store().Newest("Document", "job")
 	pins := map[string]fleet.DocumentPin{"job": {Version: job.N, SHA256: job.Content.String()}}
 	f.keep(fleet.WindowType, "window", fleet.Window{
-		Schedule: "cron(0 0 * * ? *)", EndDate: end, Duration: "23h", Targets: production, Tasks: []fleet.WindowTask{{Name: "job", Document: "job", Pinned: pins}},
+		Schedule: "cron(0 0 * * ? *)", EndDate: end, Duration: "23h", Targets: production,
+		Tasks: []fleet.WindowTask{{Name: "job", Document: "job", Pinned: pins}},
 	})
 	return pins
 }
@@ -102,24 +111,29 @@ func (f *standingFleet) keepWindow(end string) map[string]fleet.DocumentPin {
 // change previews a change, checks that this changed nothing, and makes it.
 func (f *standingFleet) change(do func(context.Context, *client.Client) error) {
 	f.T.Helper()
-	c := f.Client()
-	defer c.Close()
-	testcheck.NoError(f.T, do(client.WithReviewer(f.T.Context(), func(ctx context.Context, c *client.Client, changes []fleet.ProposedChange) error {
+	preview := func(ctx context.Context, c *client.Client, changes []fleet.ProposedChange) error {
 		var result fleet.PreviewChangesResult
-		before := f.store().Nonces()
+		before := len(f.store().Nonces())
 		err := ops.PreviewChanges.Call(ctx, c, fleet.PreviewChangesRequest{Changes: changes, Check: true}, &result)
-		if f.previewed = append(f.previewed, result.Consequences...); len(f.store().Nonces()) > len(before) {
-			f.T.Errorf("the preview of %s changed the state", changes[0].Operation)
+		f.previewed = append(f.previewed, result.Consequences...)
+		if after := len(f.store().Nonces()); after > before {
+			f.T.Errorf("the preview of %s committed %d requests, want 0", changes[0].Operation, after-before)
 		}
 		return err
-	}), c))
+	}
+
+	c := f.Client()
+	defer c.Close()
+	testcheck.NoError(f.T, do(client.WithReviewer(f.T.Context(), preview), c))
 }
 
+// request previews and calls an operation.
 func (f *standingFleet) request(operation string, req any) {
 	f.T.Helper()
 	f.change(func(ctx context.Context, c *client.Client) error { return c.Call(ctx, operation, req, nil) })
 }
 
+// redefine previews and makes a change to the newest version of a definition.
 func (f *standingFleet) redefine(typ string, item fleet.DefineItem, content []byte) {
 	f.T.Helper()
 	item.Expect = f.version(typ, item.Name)
@@ -137,6 +151,7 @@ func (f *standingFleet) keep(typ, name string, value any) {
 	if text, ok := value.(string); ok {
 		content = []byte(text)
 	}
+
 	item := fleet.DefineItem{Name: name}
 	if definition.Of(typ).Owned || typ == fleet.GrantType {
 		item.Attributes = map[string]string{fleet.OwnerAttribute: "svc"}
@@ -144,11 +159,13 @@ func (f *standingFleet) keep(typ, name string, value any) {
 	f.redefine(typ, item, content)
 }
 
+// drop removes a definition.
 func (f *standingFleet) drop(typ, name string) {
 	f.T.Helper()
 	f.redefine(typ, fleet.DefineItem{Name: name, Remove: true}, nil)
 }
 
+// setPaused pauses or resumes the window, the association and the runbook.
 func (f *standingFleet) setPaused(paused bool) {
 	f.T.Helper()
 	for _, typ := range []string{fleet.WindowType, fleet.AssociationType, fleet.RunbookType} {
@@ -161,6 +178,7 @@ func (f *standingFleet) setPaused(paused bool) {
 	}
 }
 
+// role creates or replaces a role.
 func (f *standingFleet) role(name string, rules ...fleet.AccessRule) {
 	f.T.Helper()
 	f.keep(fleet.RoleType, name, fleet.AccessRole{Rules: rules})
@@ -169,13 +187,15 @@ func (f *standingFleet) role(name string, rules ...fleet.AccessRule) {
 // account creates or changes a service account. A life of 0 is unlimited.
 func (f *standingFleet) account(name, role string, life time.Duration) {
 	f.T.Helper()
-	req := map[string]any{"Name": name, "May": []string{}, "Roles": []string{role}, "Service": f.store().Operator(fleet.OperatorName(name)) == nil}
+	isNew := f.store().Operator(fleet.OperatorName(name)) == nil
+	req := map[string]any{"Name": name, "May": []string{}, "Roles": []string{role}, "Service": isNew}
 	if life != 0 {
 		req["Until"] = f.Now().Add(life).Unix()
 	}
 	f.request("PutOperator", req)
 }
 
+// label sets labels of a host, each given as KEY=VALUE.
 func (f *standingFleet) label(host string, labels ...string) {
 	f.T.Helper()
 	req := ssm.AddTagsToResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(f.Nodes[host].ID())}
@@ -193,10 +213,13 @@ func (f *standingFleet) newKey() (identity.PrivateKey, []byte) {
 	return key, public[:]
 }
 
+// lease issues a lease that may send commands.
 func (f *standingFleet) lease(name string, life time.Duration) {
 	f.T.Helper()
 	_, public := f.newKey()
-	f.request("CreateLease", fleet.CreateLeaseRequest{Name: name, PublicKey: public, May: []string{"SendCommand"}, Until: f.Now().Add(life).Unix()})
+	f.request("CreateLease", fleet.CreateLeaseRequest{
+		Name: name, PublicKey: public, May: []string{"SendCommand"}, Until: f.Now().Add(life).Unix(),
+	})
 }
 
 // warnings returns "CODE SUBJECT" of all warnings but OneVoter. Metrics must have the same.
@@ -211,10 +234,11 @@ func (f *standingFleet) warnings() []string {
 		slices.Sort(lines)
 		return lines
 	}
+
 	var status fleet.GetStatusResult
 	f.Call("GetStatus", fleet.GetStatusRequest{}, &status)
 	if local := f.Nodes["n1"].LocalWarnings(f.T.Context()).Warnings; !slices.Equal(brief(local), brief(status.Warnings)) {
-		f.T.Errorf("status has %v, but the source of metrics has %v", status.Warnings, local)
+		f.T.Errorf("the source of metrics has %v, want the warnings of status: %v", local, status.Warnings)
 	}
 	return brief(status.Warnings)
 }

@@ -31,7 +31,9 @@ type triggerFleet struct{ *findingsFleet }
 
 func withTriggers(t *testing.T, test func(t *testing.T, f *triggerFleet)) {
 	t.Helper()
-	withState(t, 3, 2, sim.Options{}, func(s *stateFleet) { test(s.T, &triggerFleet{&findingsFleet{stateFleet: s}}) })
+	withState(t, 3, 2, sim.Options{}, func(s *stateFleet) {
+		test(s.T, &triggerFleet{&findingsFleet{stateFleet: s}})
+	})
 }
 
 const (
@@ -43,7 +45,8 @@ const (
 )
 
 func scriptStep(host, script string) string {
-	return `{name: run, action: aws:runCommand, inputs: {DocumentName: AWS-RunShellScript, InstanceIds: ["` + host + `"], Parameters: {commands: [` + script + `]}}}`
+	return `{name: run, action: aws:runCommand, inputs: {DocumentName: AWS-RunShellScript, ` +
+		`InstanceIds: ["` + host + `"], Parameters: {commands: [` + script + `]}}}`
 }
 
 // putRunbook stores a runbook with one step, whose trigger sets the parameter Subject.
@@ -64,6 +67,7 @@ mainSteps:
 	return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte(text)}
 }
 
+// putParameters stores the next version of some parameters, in one request.
 func (f *triggerFleet) putParameters(names ...string) {
 	f.T.Helper()
 	var changes []client.Change
@@ -74,9 +78,11 @@ func (f *triggerFleet) putParameters(names ...string) {
 	f.Define(definition.Parameter, changes...)
 }
 
+// pauseRunbook moves the paused label between versions. Version 0 means not paused.
 func (f *triggerFleet) pauseRunbook(name string, from, to uint32) {
 	f.T.Helper()
-	f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: 1, Labels: []fleet.LabelMove{{Label: fleet.PausedLabel, From: from, To: to}}}})
+	move := fleet.LabelMove{Label: fleet.PausedLabel, From: from, To: to}
+	f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name, Expect: 1, Labels: []fleet.LabelMove{move}}})
 }
 
 func (f *triggerFleet) sendScript(host, script string) fleet.CommandID {
@@ -96,6 +102,7 @@ func (f *triggerFleet) expectRuns(when, name string, want ...string) {
 	store := f.store()
 	runs := store.ExecutionsOf(fleet.RunbookType, name)
 	slices.SortFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
+
 	var got, reasons []string
 	for _, e := range runs {
 		text := string(e.Status)
@@ -107,17 +114,20 @@ func (f *triggerFleet) expectRuns(when, name string, want ...string) {
 			if n := store.Node(fleet.NodeID(subject)); n != nil {
 				subject = n.Name
 			}
-			if text += " " + subject; v.Origin != fleet.FromFleet {
+			text += " " + subject
+			if v.Origin != fleet.FromFleet {
 				text += fmt.Sprint(" of origin ", v.Origin)
 			}
 		}
 		got, reasons = append(got, text), append(reasons, e.Reason)
 	}
+
 	if !slices.Equal(got, want) {
 		f.T.Errorf("%s: %s has the runs %q, want %q; reasons: %q", when, name, got, want, reasons)
 	}
 }
 
+// replaceLeader crashes the leader, and restarts it once another voter leads.
 func (f *triggerFleet) replaceLeader() {
 	old := f.Leader()
 	f.Crash(old)
@@ -126,12 +136,15 @@ func (f *triggerFleet) replaceLeader() {
 	time.Sleep(15 * time.Second)
 }
 
+// A failed command and a burst of parameter changes start runbooks. Each runbook shows one rule of
+// triggers, and a new leader neither repeats nor loses a run.
 func TestTriggersStartRunbooks(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	withTriggers(t, func(t *testing.T, f *triggerFleet) {
 		f.sendScript("n5", "bad before the runbook")
 		time.Sleep(5 * time.Second)
+
 		f.putRunbook("heal", onFailedHost, "$.detail.instance-id", scriptStep("{{ Subject }}", "repair"), 10)
 		f.putRunbook("loop", onFailedHostOrRun, "$.detail-type", scriptStep("n5", "bad repair"), 10)
 		f.putRunbook("code", onFailedHost, "$.detail.exit-code", sleepStep, 10)
@@ -142,12 +155,16 @@ func TestTriggersStartRunbooks(t *testing.T) {
 		f.putRunbook("paused", onParameter, "$.detail.name", sleepStep, 10)
 		f.pauseRunbook("paused", 0, 1)
 
+		// This runbook's owner may read only one of the parameters.
 		admin := f.Client()
-		f.PutRole(admin, "reader", fleet.AccessRule{Operations: []string{"DefineRunbook"}}, fleet.AccessRule{Operations: []string{policy.Read}, Paths: []string{"/p07"}})
+		f.PutRole(admin, "reader",
+			fleet.AccessRule{Operations: []string{"DefineRunbook"}},
+			fleet.AccessRule{Operations: []string{policy.Read}, Paths: []string{"/p07"}})
 		reader := f.NewPrincipal("reader", func(public []byte) {
 			f.CallWith(admin, "PutOperator", fleet.PutOperatorRequest{Name: "reader", PublicKey: public, Roles: []string{"reader"}}, nil)
 		})
-		_, err := reader.Define(t.Context(), fleet.RunbookType, []client.Change{triggeredRunbook("confined", onParameter, "$.detail.name", sleepStep, 10)})
+		confined := triggeredRunbook("confined", onParameter, "$.detail.name", sleepStep, 10)
+		_, err := reader.Define(t.Context(), fleet.RunbookType, []client.Change{confined})
 		reader.Close()
 		admin.Close()
 		testcheck.NoError(t, err)
@@ -161,34 +178,47 @@ func TestTriggersStartRunbooks(t *testing.T) {
 		f.putParameters(burst...)
 		time.Sleep(15 * time.Second)
 		f.pauseRunbook("paused", 1, 0)
+
 		expect := func(when string) {
 			t.Helper()
+			// The failure on n5 is older than the runbook.
 			f.expectRuns(when, "heal", "Success n4")
+			// A run's own failure does not start it again.
 			f.expectRuns(when, "loop", "Failed EC2 Command Invocation Status-change Notification")
+			// The exit code comes from a host, and is marked so.
 			f.expectRuns(when, "code", "Success 1 of origin 2")
+			// The event does not have the field for the parameter.
 			f.expectRuns(when, "missing", "Failed")
 			f.expectRuns(when, "whole", "Success AWS-RunShellScript")
+			// Only the first event beyond the limit leaves a record.
 			f.expectRuns(when, "limited", "Success /p00", "Success /p01", "Skipped")
+			// An open run covers further events that give the same parameters.
 			f.expectRuns(when, "same", "Success literal of origin 0")
+			// Events from during a pause are not made up for.
 			f.expectRuns(when, "paused")
 			f.expectRuns(when, "confined", "Success /p07")
+
 			if here, all := f.count("n4", "repair"), f.count("", "repair"); here != 1 || all != 1 {
-				t.Errorf("%s: the repair ran %d times, %d of them on n4", when, all, here)
+				t.Errorf("%s: the repair ran %d times, %d of them on n4; want once, on n4", when, all, here)
 			}
-			if got, want := f.Warning(warning.TriggerRateLimited.Code), "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); it skips further events without a record"; got != want {
+			const want = "runbook limited skipped events: trigger 1 reached its limit (perHour: 2); " +
+				"it skips further events without a record"
+			if got := f.Warning(warning.TriggerRateLimited.Code); got != want {
 				t.Errorf("%s: got the warning %q, want %q", when, got, want)
 			}
 		}
 		expect("at first")
 		if !bytes.Contains(f.AuditLines(f.AwaitLeader()), []byte(fleet.ActionEventCovered)) {
-			t.Error("the audit trail has no record of the events that an open run covered")
+			t.Errorf("the audit trail has no %s, want a record of the events that an open run covered", fleet.ActionEventCovered)
 		}
+
 		f.replaceLeader()
 		expect("with a new leader")
 
+		// The limit applies for an hour.
 		f.skip(61 * time.Minute)
 		if got := f.Warning(warning.TriggerRateLimited.Code); got != "" {
-			t.Errorf("after an hour: %s", got)
+			t.Errorf("after an hour: got the warning %q, want none", got)
 		}
 		f.putParameters("/later")
 		f.replaceLeader() // before the old leader has read the event
@@ -208,6 +238,7 @@ func (f *triggerFleet) forge(body func(leader *sim.Node, stamp int64) entry.Body
 	return line
 }
 
+// forgeNote makes the leader record an event about a host, and returns its audit line.
 func (f *triggerFleet) forgeNote(a fleet.Activity, host string) uint64 {
 	f.T.Helper()
 	a.Kind, a.Hosts = fleet.AuditEvent, raftfsm.AuditHosts(f.store().View, f.ID(host))
@@ -216,6 +247,7 @@ func (f *triggerFleet) forgeNote(a fleet.Activity, host string) uint64 {
 	})
 }
 
+// forgeResult makes the leader record a result that no host signed, and returns its audit line.
 func (f *triggerFleet) forgeResult(id fleet.CommandID, row fleet.Invocation) uint64 {
 	f.T.Helper()
 	defer time.Sleep(2 * sim.RunTime) // the host still runs the command
@@ -229,9 +261,7 @@ func (f *triggerFleet) startScript(name, script string) (id string) {
 	f.T.Helper()
 	text := "schemaVersion: '0.3'\nmainSteps:\n  - " + scriptStep("n4", script)
 	f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: []byte(text)})
-	var started fleet.SignalExecutionResult
-	f.Call("SignalExecution", fleet.SignalExecutionRequest{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: 1, Content: "{}"}, &started)
-	return started.ExecutionId
+	return startRunbook(f.Fleet, name)
 }
 
 // expectRefusal asks each other voter to sign the run of an event, as a stolen leader would.
@@ -240,7 +270,9 @@ func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 	leader := f.Nodes[f.Leader()]
 	m := leader.Voter()
 	for _, voter := range m.OtherVoters() {
-		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.Member.FSM.Applied()}
+		req := &rpc.DeriveRequest{
+			Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.Member.FSM.Applied(),
+		}
 		_, err := rpc.MethodDerive.Call(f.T.Context(), m.Member.RPC, rpc.QuorumHost(voter), req)
 		if err == nil || !strings.Contains(err.Error(), reason) {
 			f.T.Errorf("%+v: got %v, want %q", key, err, reason)
@@ -248,6 +280,8 @@ func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 	}
 }
 
+// A compromised leader forges an event of each kind. The other voters refuse to sign a run for an
+// event that they cannot confirm, but the same events start runbooks when they are real.
 func TestVotersConfirmEvents(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -256,20 +290,24 @@ func TestVotersConfirmEvents(t *testing.T) {
 		f.putRunbook("finding", `{"detail-type": ["Configuration Compliance State Change"]}`, "$.detail.compliance-status", sleepStep, 10)
 		f.putRunbook("failure", `{"detail": {"status": ["Failed"]}}`, "$.detail.command-id", sleepStep, 10)
 		f.putRunbook("run", `{"detail": {"Status": ["Failed"], "StepName": [{"exists": false}]}}`, "$.detail.Definition", sleepStep, 10)
-		f.putRunbook("unreached", `{"detail": {"status": ["TimedOut"], "instance-id": [{"exists": true}]}}`, "$.detail.instance-id", sleepStep, 10)
+		f.putRunbook("unreached", `{"detail": {"status": ["TimedOut"], "instance-id": [{"exists": true}]}}`,
+			"$.detail.instance-id", sleepStep, 10)
 		f.putRunbook("warning", `{"detail-type": ["Status Warning"]}`, "$.detail.code", sleepStep, 10)
 		f.putRunbook("parameter", onParameter, "$.detail.name", sleepStep, 10)
 		f.reportPackage("n4", "agent")
 		f.putRule("agent", "-- title: No other packages\n-- severity: high\nSELECT node FROM application WHERE Name != 'agent'")
 		time.Sleep(20 * time.Second)
+
 		refused := func(name string, line uint64, reason string) {
 			t.Helper()
 			f.expectRefusal(rpc.EventKey{Runbook: name, Line: line}, reason)
 		}
 		finding := func(status, previous findingspec.Status, severity string) fleet.Activity {
-			return (&findingspec.Finding{Rule: "agent", Version: 1, Title: "No other packages", Severity: severity, Status: status}).Activity(previous)
+			found := &findingspec.Finding{Rule: "agent", Version: 1, Title: "No other packages", Severity: severity, Status: status}
+			return found.Activity(previous)
 		}
 
+		// Forged notes.
 		const unseen = "has not seen that change on n4"
 		refused("presence", f.forgeNote(fleet.Activity{Action: fleet.ActionHostLost}, "n4"), unseen)
 		refused("presence", f.forgeNote(fleet.Activity{Action: fleet.ActionHostBack}, "n4"), unseen)
@@ -278,6 +316,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		refused("warning", f.forgeNote(fleet.Activity{Action: fleet.ActionWarning, Target: "DiskFull"}, "n4"), "only one voter reports it")
 		refused("parameter", f.forgeNote(fleet.Activity{Action: "DefineParameter", Target: "/p"}, "n4"), "matches no trigger")
 
+		// Forged results.
 		failed := fleet.Invocation{State: fleet.Failed, Code: 1}
 		unreached := fleet.Invocation{State: fleet.DeliveryTimedOut, Code: -1, Reason: fleet.ReasonNotDelivered}
 		result := f.forgeResult(f.sendScript("n4", "good"), failed)
@@ -288,6 +327,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		f.forgeResult(firstCommand(f.Fleet, manual), failed)
 		refused("run", f.store().Audit().Seq, "n4 did not sign its result")
 
+		// A real event starts only the runbook that it matches, and only once.
 		f.putParameters("/real")
 		genuine := f.store().Audit().Seq
 		f.expectRefusal(rpc.EventKey{Runbook: "parameter", Line: genuine, Index: 2}, "matches no trigger")
@@ -298,15 +338,18 @@ func TestVotersConfirmEvents(t *testing.T) {
 		f.expectRuns("a real change", "parameter", "Success /real")
 		refused("parameter", genuine, "nothing due")
 
+		// The forgeries expire without a run, and leave a warning.
 		f.skip(16 * time.Minute)
 		refused("failure", result, "older than 15m")
 		for _, name := range []string{"presence", "finding", "failure", "unreached", "run", "warning"} {
 			f.expectRuns("after the forgeries", name)
 		}
-		if got, want := sim.WarningMessage(f.Nodes[f.Leader()].StatusReport.HostWarnings(), warning.TriggerUnconfirmed.Code), "an event did not start runbook finding: this voter "+unseen; got != want {
+		got := sim.WarningMessage(f.Nodes[f.Leader()].StatusReport.HostWarnings(), warning.TriggerUnconfirmed.Code)
+		if want := "an event did not start runbook finding: this voter " + unseen; got != want {
 			t.Errorf("got the warning %q, want %q", got, want)
 		}
 
+		// Real changes start runs, but cannot be reported a second time.
 		f.Crash("n5")
 		f.sendScript("n5", "good")
 		f.startScript("real", "bad")
