@@ -16,6 +16,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// A voter that predates atomic changes cannot apply a folder in one entry. --strict reports that,
+// and a plain apply works in several steps, with a warning.
 func TestApplyBelowChangeLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -42,7 +44,7 @@ func TestApplyBelowChangeLevel(t *testing.T) {
 		var warning string
 		testcheck.NoError(t, plan.Commit(t.Context(), api, func(w []fleet.Warning) { warning = w[0].Message }))
 		if !strings.Contains(warning, "in several steps") {
-			t.Errorf("got the warning %q", warning)
+			t.Errorf("the warning is %q, want it to say \"in several steps\"", warning)
 		}
 		_, err = definitions.Find(t.Context(), api, definition.Parameter, "/a")
 		testcheck.NoError(t, err)

@@ -36,8 +36,16 @@ func TestAuditCost(t *testing.T) {
 	if rounds < 1 {
 		t.Skip("set FLEET_TEST_AUDIT_COST to a number of rounds, on an idle machine")
 	}
-	loads := []auditLoad{{"PutTarget", 1, false}, {"PutTarget", 64, false}, {"SendCommand", 1, false}, {"SendCommand", 64, false}, {"SendCommand", 64, true}}
-	took := make([][2]time.Duration, len(loads))
+
+	loads := []auditLoad{
+		{operation: "PutTarget", callers: 1},
+		{operation: "PutTarget", callers: 64},
+		{operation: "SendCommand", callers: 1},
+		{operation: "SendCommand", callers: 64},
+		{operation: "SendCommand", callers: 64, unchecked: true},
+	}
+	took := make([][2]time.Duration, len(loads)) // without audit, and with it
+
 	// Alternate between the two fleets in short turns, so that varying machine load affects both
 	// equally. Each round uses new fleets, to keep the heap small enough that a garbage collection
 	// is shorter than a turn.
@@ -54,6 +62,7 @@ func TestAuditCost(t *testing.T) {
 			}
 		})
 	}
+
 	for i, load := range loads {
 		n := float64(rounds * turns * turnSize)
 		without, with := n/took[i][0].Seconds(), n/took[i][1].Seconds()
@@ -74,6 +83,7 @@ func newFleetAt(t *testing.T, level uint32) *sim.Fleet {
 	return f
 }
 
+// turnSize is the number of entries that one fleet commits before it is the other's turn.
 const turnSize = 128
 
 // timeProposals returns the time for one turn, until every voter has written its lines.
@@ -83,6 +93,7 @@ func timeProposals(f *sim.Fleet, load auditLoad, series int) time.Duration {
 		entries[i] = signedEntry(f, load.operation, series*len(entries)+i)
 	}
 	leader := f.Nodes[f.AwaitLeader()].Voter()
+
 	began := time.Now()
 	var wg sync.WaitGroup
 	for first := 0; first < load.callers && !load.unchecked; first++ {
@@ -96,9 +107,11 @@ func timeProposals(f *sim.Fleet, load auditLoad, series int) time.Duration {
 			}
 		})
 	}
-	if wg.Wait(); load.unchecked {
+	wg.Wait()
+	if load.unchecked {
 		proposeAll(f, load.callers, entries)
 	}
+
 	for _, n := range f.Nodes {
 		m := n.Voter()
 		wg.Go(func() {
@@ -124,10 +137,18 @@ func signedEntry(f *sim.Fleet, operation string, serial int) entry.Body {
 	}
 	body, err := json.Marshal(request)
 	testcheck.NoError(f.T, err)
-	a := entry.Authority{Stamp: time.Now().UnixNano(), Request: body, Proof: identity.SignProof(f.Credential.Key, identity.Proof{
-		Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Key: f.Credential.Key.Public().ID(), Operation: operation, Body: fleet.Sum(body),
-		Nonce: [16]byte{byte(serial), byte(serial >> 8), byte(serial >> 16)}, NotAfter: time.Now().Add(5 * time.Minute).UnixNano(),
-	})}
+
+	proof := identity.SignProof(f.Credential.Key, identity.Proof{
+		Fleet:     f.Credential.Fleet,
+		Operator:  f.Credential.Operator,
+		Key:       f.Credential.Key.Public().ID(),
+		Operation: operation,
+		Body:      fleet.Sum(body),
+		Nonce:     [16]byte{byte(serial), byte(serial >> 8), byte(serial >> 16)},
+		NotAfter:  time.Now().Add(5 * time.Minute).UnixNano(),
+	})
+	a := entry.Authority{Stamp: time.Now().UnixNano(), Request: body, Proof: proof}
+
 	if operation == "PutTarget" {
 		return &entry.PutTarget{Authority: a}
 	}

@@ -19,12 +19,16 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// One of a voter's audit files is deleted, and then forged. A client that can reach another voter
+// still lists every event. The voter warns, repairs the file, and remembers the damage.
 func TestEventsFromADamagedVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	sim.Run(t, 3, 0, sim.Options{}, func(f *sim.Fleet) {
 		t := f.T
 		awaitSameTrail(f, 1, "n1", "n2", "n3")
+
+		// Write enough lines for two complete files.
 		const total = 2100
 		var entries []entry.Body
 		for range total / 50 {
@@ -36,6 +40,8 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		}
 		proposeAll(f, 1, entries)
 		time.Sleep(2 * time.Minute)
+
+		// list returns the number of kim's events, and of the lines that the given voters could not provide.
 		list := func(voters ...string) (events int, missing uint64) {
 			o := client.Options{Dial: f.OperatorHost.DialContext}
 			for _, name := range voters {
@@ -63,16 +69,17 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		// of the previous file.
 		testcheck.NoError(t, os.Remove(file+".zst"))
 		if _, missing := list("n1"); missing != auditformat.SegmentLines+1 {
-			t.Errorf("%d lines are missing on the voter", missing)
+			t.Errorf("n1 alone misses %d lines, want %d", missing, auditformat.SegmentLines+1)
 		}
 		if events, missing := list("n1", "n1", "n2"); events != total || missing != 0 {
-			t.Errorf("with a deleted file: %d events, %d lines missing", events, missing)
+			t.Errorf("with a deleted file: got %d events and %d missing lines, want %d and 0", events, missing, total)
 		}
 
 		testcheck.NoError(t, os.WriteFile(file, bytes.Replace(text, []byte("kim"), []byte("bob"), 1), 0o600))
 		if events, missing := list("n1", "n2"); events != total || missing != 0 {
-			t.Errorf("with an edited file: %d events, %d lines missing", events, missing)
+			t.Errorf("with an edited file: got %d events and %d missing lines, want %d and 0", events, missing, total)
 		}
+
 		f.Await(2*time.Minute, "the status warns", func() bool {
 			time.Sleep(time.Second)
 			return f.Warning(warning.AuditDamaged.Code) != ""
@@ -83,7 +90,7 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		got, err := c.VerifyAudit(t.Context())
 		testcheck.NoError(t, err)
 		if p := got.Voters[0].Problems; len(p) != 2 || !strings.HasPrefix(p[0].Message, "edited: Seq 1025 ") {
-			t.Errorf("after the repair: %+v", got.Voters[0])
+			t.Errorf("after the repair, the verification found %+v; want 2 problems, the first an edit at Seq 1025", got.Voters[0])
 		}
 	})
 }

@@ -32,11 +32,9 @@ type vault struct {
 func (v *vault) describe() fleet.BackupScheduleView {
 	v.T.Helper()
 	var all fleet.DescribeBackupSchedulesResult
-	if err := v.c.Call(v.T.Context(), "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &all); err != nil {
-		v.T.Fatal(err)
-	}
+	v.CallWith(v.c, "DescribeBackupSchedules", fleet.DescribeBackupSchedulesRequest{}, &all)
 	if len(all.Schedules) != 1 {
-		v.T.Fatalf("schedules: %+v", all.Schedules)
+		v.T.Fatalf("got the schedules %+v, want one", all.Schedules)
 	}
 	return all.Schedules[0]
 }
@@ -45,22 +43,21 @@ func (v *vault) describe() fleet.BackupScheduleView {
 func (v *vault) good(dir string) map[string][]*backup.Backup {
 	v.T.Helper()
 	paths, err := filepath.Glob(filepath.Join(dir, "*"))
-	if err != nil {
-		v.T.Fatal(err)
-	}
+	testcheck.NoError(v.T, err)
+
 	all := map[string][]*backup.Backup{}
 	for _, path := range paths {
 		f, err := os.Open(path)
-		if err != nil {
-			v.T.Fatal(err)
-		}
+		testcheck.NoError(v.T, err)
 		b, err := backup.Read(f, v.key)
-		if err != nil || !b.SignerKnown() {
-			v.T.Fatalf("%s: %v", path, err)
+		if err != nil {
+			v.T.Fatalf("reading %s returned %v, want a backup", path, err)
 		}
-		if err := f.Close(); err != nil {
-			v.T.Fatal(err)
+		if !b.SignerKnown() {
+			v.T.Fatalf("%s has an unknown signer, want a voter", path)
 		}
+		testcheck.NoError(v.T, f.Close())
+
 		name := b.State().Node(b.Voter()).Name
 		all[name] = append(all[name], b)
 	}
@@ -77,57 +74,59 @@ func TestScheduledBackups(t *testing.T) {
 		f := sim.New(t, 3, 0)
 		defer f.StopAll()
 		key, err := age.GenerateX25519Identity()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		v := &vault{Fleet: f, c: f.Client(), key: key}
 		defer v.c.Close()
+
+		// Schedule backups into a directory that does not exist yet.
 		dir := filepath.Join(t.TempDir(), "backups")
-		req := fleet.ScheduleBackupRequest{Name: "often", Schedule: "rate(5 minutes)", Directory: dir, Keep: 4, Recipients: []string{key.Recipient().String()}}
-		if err := v.c.Call(t.Context(), "ScheduleBackup", req, nil); err != nil {
-			t.Fatal(err)
+		req := fleet.ScheduleBackupRequest{
+			Name: "often", Schedule: "rate(5 minutes)", Directory: dir, Keep: 4, Recipients: []string{key.Recipient().String()},
 		}
+		f.CallWith(v.c, "ScheduleBackup", req, nil)
 		time.Sleep(time.Minute)
+
+		// The directory is missing everywhere, so one warning lists all three voters.
 		var status fleet.GetStatusResult
-		if err := v.c.Call(t.Context(), "GetStatus", fleet.GetStatusRequest{}, &status); err != nil {
-			t.Fatal(err)
-		}
-		if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
+		f.CallWith(v.c, "GetStatus", fleet.GetStatusRequest{}, &status)
+		listsThreeVoters := func(w fleet.Warning) bool {
 			return w.Code == warning.BackupFailed.Code && strings.Count(w.Message, ", ") == 2
-		}) {
-			t.Errorf("no voter has the directory: %+v", status.Warnings)
+		}
+		if !slices.ContainsFunc(status.Warnings, listsThreeVoters) {
+			t.Errorf("the status warns of %+v, want %s with all three voters", status.Warnings, warning.BackupFailed.Code)
 		}
 		for _, voter := range v.describe().Voters {
 			if !strings.Contains(voter.Problem, "there is no directory "+dir) || voter.Remedy == "" || voter.Last != 0 {
-				t.Errorf("no voter has the directory: %+v", voter)
+				t.Errorf("a voter reports %+v, want no backup, the missing directory and a remedy", voter)
 			}
 		}
-		if err := os.Mkdir(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
+
+		// With the directory in place, each round commits a change and restarts the leader.
+		testcheck.NoError(t, os.Mkdir(dir, 0o700))
 		for round := range 5 {
-			if err := v.c.Call(t.Context(), "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(fmt.Sprint("t", round)), NodeSet: "n1"}, nil); err != nil {
-				t.Fatal(err)
-			}
+			f.CallWith(v.c, "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(fmt.Sprint("t", round)), NodeSet: "n1"}, nil)
 			leader := f.AwaitLeader()
 			f.Crash(leader)
 			time.Sleep(3 * time.Minute) // sometimes long enough to miss a backup
 			f.Start(leader)
 			f.AwaitReady(leader)
 			time.Sleep(4 * time.Minute)
+
 			for _, voter := range v.describe().Voters {
-				if age := time.Since(time.Unix(0, voter.Last.Nanos())); age > 6*time.Minute+time.Second || voter.Problem != "" {
-					t.Errorf("round %d: the newest is %s old: %+v", round, age, voter)
+				const oldest = 6*time.Minute + time.Second
+				if age := time.Since(sim.TimeOf(voter.Last)); age > oldest || voter.Problem != "" {
+					t.Errorf("round %d: the newest backup of %+v is %s old, want at most %s and no problem", round, voter, age, oldest)
 				}
 			}
 		}
+
 		good := v.good(dir)
 		for name := range f.Hosts {
 			all := good[name]
 			if len(all) != 4 {
-				t.Errorf("%s keeps %d", name, len(all))
+				t.Errorf("%s keeps %d backups, want 4", name, len(all))
 			} else if all[3].State().SavedTarget("t3") == nil {
-				t.Errorf("the newest of %s lacks what was decided before it", name)
+				t.Errorf("the newest backup of %s lacks the target t3, want all that was committed before it", name)
 			}
 		}
 	})

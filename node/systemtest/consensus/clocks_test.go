@@ -27,7 +27,7 @@ const theHost = "n4"
 // skews are the clock offsets to test, in both directions: normal drift, time zone mistakes, a
 // month (an agent certificate's lifetime) and a dead RTC battery.
 var skews = []time.Duration{
-	time.Second, 61 * time.Second, 10 * time.Minute, time.Hour, 25 * time.Hour, 31 * 24 * time.Hour, 366 * 24 * time.Hour, 3650 * 24 * time.Hour,
+	time.Second, 61 * time.Second, 10 * time.Minute, time.Hour, 25 * time.Hour, 31 * sim.Day, 366 * sim.Day, 3650 * sim.Day,
 }
 
 // TestClocks skews the clock of a host, a voter, the leader or the operator's machine: during
@@ -45,6 +45,7 @@ func TestClocks(t *testing.T) {
 		rounds = n
 	}
 	seed := sim.Seed(t)
+
 	early, late, ran, refused, elections := 0, 0, 0, 0, 0
 	const batch = 24 // rounds per fleet
 	for done := 0; done < rounds && !t.Failed(); done += batch {
@@ -53,6 +54,7 @@ func TestClocks(t *testing.T) {
 			defer f.StopAll()
 			r := rand.New(rand.NewPCG(seed, uint64(done)))
 			for i := done; i < min(done+batch, rounds); i++ {
+				// Choose whose clock is wrong, by how much, and from when.
 				leader := f.AwaitLeader()
 				wrong := []string{theHost, "n1", leader, sim.Operator}[i%4]
 				if wrong == "n1" && leader == "n1" {
@@ -66,6 +68,7 @@ func TestClocks(t *testing.T) {
 				if wrong != theHost && how != "while it runs" {
 					how = "before"
 				}
+
 				f.SetRunTime(time.Second)
 				switch how {
 				case "before it starts":
@@ -78,8 +81,12 @@ func TestClocks(t *testing.T) {
 				case "before":
 					f.SetSkew(wrong, by)
 				}
+
+				// Send a command. It may be refused only if the operator's clock or the leader's is wrong.
 				var id fleet.CommandID
-				c, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator), Timeout: time.Minute})
+				c, err := client.Open(t.Context(), f.Credential, client.Options{
+					Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator), Timeout: time.Minute,
+				})
 				if err == nil {
 					id, err = f.TrySend(c)
 					c.Close()
@@ -90,8 +97,9 @@ func TestClocks(t *testing.T) {
 					wrong == leader && by.Abs() > time.Minute && kind != fleet.Other:
 					refused++
 				default:
-					t.Fatalf("clock of %s off by %s, %s: %v", wrong, by, how, err)
+					t.Fatalf("clock of %s off by %s, %s: sending returned %v, want success", wrong, by, how, err)
 				}
+
 				time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 				switch how {
 				case "while it runs":
@@ -101,12 +109,15 @@ func TestClocks(t *testing.T) {
 					f.SetSkew(wrong, by)
 					f.Net.HealAll()
 				}
+
 				if id != "" {
 					time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
 					if now := f.Leader(); wrong != leader && now != leader {
 						elections++
-						t.Errorf("%s led before the clock of %s was off by %s, now it is %q", leader, wrong, by, now)
+						t.Errorf("clock of %s off by %s: the leader is %q, want still %s", wrong, by, now, leader)
 					}
+
+					round := fmt.Sprintf("clock of %s off by %s, %s", wrong, by, how)
 					cmd, states := f.AwaitCommand(id)
 					for name, s := range states {
 						at, n := f.LastRun(id, name)
@@ -115,31 +126,35 @@ func TestClocks(t *testing.T) {
 						if how == "while it is away" && name == theHost {
 							end = time.Unix(0, cmd.NotAfter)
 						}
+
 						if n > 0 && at.Before(created) {
 							early++
+							t.Errorf("%s: %s started at %s, want no earlier than %s", round, name, at, created)
 						}
 						if n > 0 && at.After(end) {
 							late++
+							t.Errorf("%s: %s started at %s, want no later than %s", round, name, at, end)
 						}
-						if n > 1 || n > 0 && (at.Before(created) || at.After(end)) || !s.Final() {
-							t.Errorf("clock of %s off by %s, %s: %s is %s, ran %d times at %s, may begin from %s to %s",
-								wrong, by, how, name, s, n, at, time.Unix(0, cmd.Created), time.Unix(0, cmd.NotAfter))
+						if n > 1 {
+							t.Errorf("%s: %s ran the command %d times, want at most once", round, name, n)
+						}
+						if !s.Final() {
+							t.Errorf("%s: %s is %s, want a final state", round, name, s)
 						}
 						if name != wrong && s != fleet.Success {
-							t.Errorf("clock of %s off by %s, %s: on %s, whose clock is right, it is %s", wrong, by, how, name, s)
+							t.Errorf("%s: %s is %s, want Success because its clock is right", round, name, s)
 						}
 					}
 				}
+
 				f.SetSkew(wrong, 0)
 				time.Sleep(2 * time.Minute)
 			}
+
 			// Every host must work again once its clock is corrected.
 			c := f.Client()
 			defer c.Close()
-			id := f.Send(c)
-			if counts := f.CheckInvariants(id); counts[fleet.Success] != len(f.Hosts) {
-				t.Errorf("when all clocks are right again: %v", counts)
-			}
+			checkSuccesses(f, f.Send(c), len(f.Hosts), "when all clocks are right again")
 		})
 	}
 	t.Logf("%d clocks set: %d runs, %d of them early, %d late; %d requests refused for the clock; %d elections for another's clock",
@@ -157,7 +172,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := sim.New(t, voters, 1)
 				defer f.StopAll()
-				everywhere := func(by time.Duration) {
+				setClocks := func(by time.Duration) {
 					for name := range f.Hosts {
 						f.SetSkew(name, by)
 					}
@@ -169,19 +184,20 @@ func TestClocksThatWereAhead(t *testing.T) {
 					defer c.Close()
 					id, err := f.TrySend(c)
 					if err != nil {
-						t.Fatalf("%s: %v", when, err)
+						t.Fatalf("%s: sending returned %v, want success", when, err)
 					}
-					if counts := f.CheckInvariants(id); counts[fleet.Success] != voters+1 {
-						t.Errorf("%s: it ended with %v, want %d successes", when, counts, voters+1)
-					}
+					checkSuccesses(f, id, voters+1, when)
 				}
-				everywhere(time.Hour)
+
+				setClocks(time.Hour)
 				time.Sleep(time.Minute)
 				run("ahead")
-				everywhere(0)
+
+				setClocks(0)
 				run("right again")
 				time.Sleep(10 * time.Minute)
 				run("ten minutes later")
+
 				for name := range f.Hosts {
 					f.Crash(name)
 				}
@@ -190,6 +206,7 @@ func TestClocksThatWereAhead(t *testing.T) {
 				}
 				run("after a restart")
 
+				// Fleet time never goes back. The status says so, and blames no host's clock.
 				c := f.Client()
 				defer c.Close()
 				var s fleet.GetStatusResult
@@ -198,16 +215,18 @@ func TestClocksThatWereAhead(t *testing.T) {
 				if i < 0 || !regexp.MustCompile(`(1h0m|59m|58m)\d*s ahead of the clock of n`).MatchString(s.Warnings[i].Message) {
 					t.Errorf("the status warns of %+v, want that the fleet's time is an hour ahead", s.Warnings)
 				}
+
 				for name, n := range f.Nodes {
 					for _, w := range n.LocalStatus().Warnings {
-						if w.Code == warning.ClockOff.Code || w.Code == "VoterClockOff" {
-							t.Errorf("%s, whose clock is right, warns: %+v", name, w)
+						if w.Code == warning.ClockOff.Code || w.Code == warning.VoterClockOff.Code {
+							t.Errorf("%s warns of %+v, want no warning about its clock, which is right", name, w)
 						}
 					}
 				}
+
 				now, err := c.FleetTime(t.Context())
 				if ahead := time.Until(now); err != nil || ahead < 58*time.Minute || ahead > time.Hour {
-					t.Errorf("the fleet's time is %s ahead for its operator, %v", ahead, err)
+					t.Errorf("FleetTime is %s ahead, with the error %v; want between 58m and 1h", ahead, err)
 				}
 			})
 		})
@@ -222,7 +241,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 1, 1)
 		defer f.StopAll()
-		everywhere := func(by time.Duration) {
+		restartWithSkew := func(by time.Duration) {
 			for name := range f.Hosts {
 				f.Crash(name)
 				f.SetSkew(name, by)
@@ -232,21 +251,20 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 				f.Start(name)
 			}
 		}
-		everywhere(28 * 24 * time.Hour)
+
+		restartWithSkew(28 * sim.Day)
 		time.Sleep(2 * time.Hour)
 		for name, n := range f.Nodes {
 			if from := n.Self.AgentCert().Leaf.NotBefore; !from.After(time.Now()) {
-				t.Fatalf("the certificate of %s was not renewed: it is valid from %s", name, from)
+				t.Fatalf("the certificate of %s is valid from %s, want a renewed one that starts in the future", name, from)
 			}
 		}
-		everywhere(0)
+
+		restartWithSkew(0)
 		time.Sleep(5 * time.Minute)
 		c := f.Client()
 		defer c.Close()
-		id := f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 2 {
-			t.Errorf("the command ended with %v, want 2 successes", counts)
-		}
+		checkSuccesses(f, f.Send(c), 2, "after the clocks were corrected")
 	})
 }
 
@@ -260,27 +278,28 @@ func TestFoundedYearsAhead(t *testing.T) {
 		defer f.StopAll()
 		const ahead = 2 * 365 * 24 * time.Hour
 		f.AdvanceClocks(-ahead)
+
 		_, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)})
-		if message := fmt.Sprint(err) + fleet.HintOf(err); !strings.Contains(message, "fleet quorum renew --here --root-key FILE") {
-			t.Errorf("before: %s", message)
+		const remedy = "fleet quorum renew --here --root-key FILE"
+		if message := fmt.Sprint(err) + fleet.HintOf(err); !strings.Contains(message, remedy) {
+			t.Errorf("connecting failed with %q, want the advice %q", message, remedy)
 		}
+
+		// Follow the advice.
 		for name := range f.Hosts {
 			f.Crash(name)
 		}
 		file, root := f.RootKey()
-		if _, err := enrollment.RenewHere(f.DataDir("n1"), root, file, f.Clock("n1")()); err != nil {
-			t.Fatal(err)
-		}
+		_, err = enrollment.RenewHere(f.DataDir("n1"), root, file, f.Clock("n1")())
+		testcheck.NoError(t, err)
 		for name := range f.Hosts {
 			f.Start(name)
 		}
+
 		time.Sleep(10 * time.Minute)
 		c := f.Client()
 		defer c.Close()
-		id := f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 2 {
-			t.Errorf("the command ended with %v, want 2 successes", counts)
-		}
+		checkSuccesses(f, f.Send(c), 2, "after the renewal")
 	})
 }
 
@@ -300,21 +319,23 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 		f.Nodes[follower].RaftMember().Clock.Advance(time.Now().Add(5 * time.Minute))
 
 		host := f.Nodes["n4"]
-		if _, err := host.Heartbeat(t.Context(), f.ID(follower)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := host.Heartbeat(t.Context(), f.ID(follower))
+		testcheck.NoError(t, err)
 		if slices.Contains(host.Heartbeats.WarningCodes(), warning.ClockOff.Code) {
-			t.Errorf("a host whose clock is right warns: %+v", host.StatusReport.HostWarnings())
+			t.Errorf("a host whose clock is right warns of %+v, want no %s", host.StatusReport.HostWarnings(), warning.ClockOff.Code)
 		}
+
+		// A clock that is really wrong still causes the warning.
 		f.SetSkew("n4", -time.Hour)
 		time.Sleep(2 * time.Minute)
-		if !slices.Contains(host.Heartbeats.WarningCodes(), warning.ClockOff.Code) {
-			t.Error("a host whose clock is an hour behind does not warn")
+		if got := host.Heartbeats.WarningCodes(); !slices.Contains(got, warning.ClockOff.Code) {
+			t.Errorf("a host whose clock is an hour behind warns of %v, want %s", got, warning.ClockOff.Code)
 		}
 	})
 }
 
-// With three different clocks, an election cannot help. n1 and the operator have the right time.
+// With three different clocks, an election cannot help. The leader stays and refuses commands, but the
+// operator can still remove the wrong voters. n1 and the operator have the right time.
 func TestVotersWithDifferentClocks(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -326,27 +347,31 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 				testcheck.NoError(t, f.Nodes[now].RaftMember().Raft.TransferTo(t.Context(), f.Nodes[leader].ID()))
 				f.AwaitLeaderOtherThan(now)
 			}
+
 			f.SetSkew("n2", 10*time.Minute)
 			f.SetSkew("n3", -10*time.Minute)
 			for range 400 {
-				if time.Sleep(100 * time.Millisecond); f.Leader() != leader {
-					t.Fatalf("%s lost the leadership", leader)
+				time.Sleep(100 * time.Millisecond)
+				if got := f.Leader(); got != leader {
+					t.Fatalf("the leader is %q, want still %s", got, leader)
 				}
 			}
+
 			c := f.Client()
 			defer c.Close()
 			_, err := f.TrySend(c)
 			testcheck.Error(t, err, fleet.NoQuorum, "the voters' clocks disagree")
-			if h := f.Nodes["n1"].Health(t.Context()); h.Status != fleet.HealthCritical || !strings.Contains(h.Message, "n2 is 10m0s ahead of n1") {
-				t.Errorf("health: %+v", h)
+			const offset = "n2 is 10m0s ahead of n1"
+			if h := f.Nodes["n1"].Health(t.Context()); h.Status != fleet.HealthCritical || !strings.Contains(h.Message, offset) {
+				t.Errorf("the health of n1 is %+v, want critical with %q", h, offset)
 			}
+
+			// The repair works under any leader, and does not commit that leader's wrong time.
 			f.ChangeQuorum(c, f.PlanRemoval(c, "n2", "n3"))
 			time.Sleep(30 * time.Second)
-			if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 3 {
-				t.Errorf("after the repair under %s: %v", leader, counts)
-			}
+			checkSuccesses(f, f.Send(c), 3, "after the repair under "+leader)
 			if ahead := f.Nodes["n1"].Voter().Ahead(); ahead > time.Minute {
-				t.Errorf("the repair under %s moved fleet time by %s", leader, ahead)
+				t.Errorf("the repair under %s moved fleet time by %s, want at most 1m", leader, ahead)
 			}
 		})
 	}
@@ -363,25 +388,26 @@ func TestLeaderWithAWrongClockCommitsNothing(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
+
 		id := f.Send(c)
 		wrong := f.AwaitLeader()
 		f.SetSkew(wrong, 5*24*time.Hour)
 		time.Sleep(2 * time.Minute)
+
 		now := f.Leader()
 		if now == wrong || now == "" {
-			t.Errorf("the leader is %q; %s has the wrong clock", now, wrong)
+			t.Errorf("the leader is %q, want a voter other than %s, whose clock is wrong", now, wrong)
 		}
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
-			t.Errorf("the command ended with %v, want 4 successes", counts)
-		}
+		checkSuccesses(f, id, 4, "with the wrong clock")
+
 		f.SetSkew(wrong, 0)
 		id, err := f.TrySend(c)
 		if err != nil {
-			t.Fatalf("a command after the clock was set right: %v", err)
+			t.Fatalf("sending after the clock was corrected returned %v, want success", err)
 		}
 		f.CheckInvariants(id)
 		if stamp := f.Nodes[f.AwaitLeader()].Voter().Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
-			t.Errorf("the last stamp is %s, in the future", time.Unix(0, stamp))
+			t.Errorf("the last stamp is %s, want at most a minute after %s", time.Unix(0, stamp), time.Now())
 		}
 	})
 }

@@ -18,9 +18,7 @@ import (
 	"fleet/node/sim"
 )
 
-var (
-	replacesHint = regexp.MustCompile(`fleet activation create --replaces (mi-\w+)`)
-)
+var replacesHint = regexp.MustCompile(`fleet activation create --replaces (mi-\w+)`)
 
 // A damageFixture is a fleet with a host whose files are damaged again and again.
 type damageFixture struct {
@@ -39,7 +37,7 @@ func newDamageFixture(t *testing.T, voters int, victim string) *damageFixture {
 	f.runEverywhere()
 	time.Sleep(time.Minute) // until the hosts have saved their peers and reported their inventory
 	if found := enrollment.Examine(t.Context(), f.DataDir(victim)); len(found) > 0 {
-		t.Errorf("a healthy host has damage: %+v", found)
+		t.Errorf("a healthy host has the damage %+v, want none", found)
 	}
 	return f
 }
@@ -50,13 +48,13 @@ func (f *damageFixture) runEverywhere() {
 	defer c.Close()
 	id := f.Send(c)
 	if states := f.CheckInvariants(id); states[fleet.Success] != len(f.Hosts) {
-		f.T.Fatalf("a command ended with %v", states)
+		f.T.Fatalf("a command ended with %v, want %d successes", states, len(f.Hosts))
 	}
 
 	f.commands = append(f.commands, id)
 	for _, id := range f.commands {
 		if runs := f.TimesRun(id, f.victim); runs != 1 {
-			f.T.Fatalf("%s ran %d times", id, runs)
+			f.T.Fatalf("%s ran command %s %d times, want once", f.victim, id, runs)
 		}
 	}
 }
@@ -79,7 +77,7 @@ func (f *damageFixture) survive(how string, names ...string) (hint string) {
 	}
 	if err != nil || hint != "" {
 		if len(problems) == 0 && !errors.Is(err, enrollment.ErrNotEnrolled) {
-			f.T.Errorf("doctor finds nothing, but the agent reports: %v; %s", err, hint)
+			f.T.Errorf("doctor finds nothing, want the problem that the agent reports: %v; %s", err, hint)
 		}
 		f.follow(hint)
 	}
@@ -91,11 +89,11 @@ func (f *damageFixture) survive(how string, names ...string) (hint string) {
 	}
 	f.runEverywhere()
 
-	if trustBefore.Replaces(f.Nodes[f.victim].Trust()) {
-		f.T.Fatal("the host went back to an older trust.json")
+	if after := f.Nodes[f.victim].Trust(); trustBefore.Replaces(after) {
+		f.T.Fatalf("the host went back to version %d of trust.json, want at least %d", after.Version, trustBefore.Version)
 	}
 	if left := f.DamagedFiles(f.victim); len(left) > 0 {
-		f.T.Fatalf("doctor still reports %+v", left)
+		f.T.Fatalf("doctor still reports %+v, want nothing", left)
 	}
 	return hint
 }
@@ -155,12 +153,14 @@ func (f *damageFixture) restoreVote() {
 	}
 }
 
+// A host repairs damaged files by itself. Only if trust.json or its key is lost together with the
+// spare copy does it need to join again, and its hint says how.
 func TestDamagedFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDamageFixture(t, 1, "n2")
 		defer f.StopAll()
-		f.Files("n1")
+		f.Files("n1") // checks that each of a voter's files has a rule for its repair
 
 		for _, tc := range []struct {
 			how   string
@@ -181,6 +181,8 @@ func TestDamagedFiles(t *testing.T) {
 	})
 }
 
+// Each file of a host and of a voter suffers each kind of damage, first alone and then with its spare
+// copy. Damage to one file needs no operator, unless the file is in the quorum store.
 func TestEveryFileDamaged(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -200,7 +202,7 @@ func damageEveryFile(t *testing.T, voters int, victim, how string) {
 		for _, name := range names {
 			hint := f.survive(how, name)
 			if hint != "" && !strings.HasPrefix(name, "quorum/") {
-				t.Errorf("%s was not repaired automatically", name)
+				t.Errorf("%s needed the hint %q, want an automatic repair", name, hint)
 			}
 		}
 		for _, name := range names {

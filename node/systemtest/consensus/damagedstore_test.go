@@ -18,7 +18,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
-	"fleet/node/protocol/voterplan"
 	"fleet/node/sim"
 	"fleet/node/transport"
 )
@@ -35,31 +34,23 @@ func TestVoterWithADamagedStore(t *testing.T) {
 		says string
 	}{
 		{"no store", func(t *testing.T, store string) {
-			if err := os.RemoveAll(store); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.RemoveAll(store))
 		}, "there is no quorum store"},
 		{"raft.db of no bytes", func(t *testing.T, store string) {
-			if err := os.Truncate(filepath.Join(store, "raft.db"), 0); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.Truncate(filepath.Join(store, "raft.db"), 0))
 		}, "empty"},
 		{"a bit of an entry", func(t *testing.T, store string) {
 			path := filepath.Join(store, "raft.db")
 			b, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			at := bytes.Index(b, []byte("AWS-RunShellScript")) // part of a request stored in the log
 			if at < 0 {
-				t.Fatal("the log has no command")
+				t.Fatal("raft.db does not contain AWS-RunShellScript, want the command in the log")
 			}
 			for ; at >= 0; at = bytes.Index(b, []byte("AWS-RunShellScript")) { // include free pages
 				b[at] ^= 1
 			}
-			if err := os.WriteFile(path, b, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(path, b, 0o600))
 		}, "failed its integrity check"},
 	} {
 		t.Run(damage.name, func(t *testing.T) {
@@ -71,6 +62,7 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				first := f.Send(c)
 				f.CheckInvariants(first)
 				time.Sleep(time.Minute) // wait until every host knows the voters
+
 				victim := "n2"
 				if f.AwaitLeader() == victim {
 					victim = "n3"
@@ -79,21 +71,24 @@ func TestVoterWithADamagedStore(t *testing.T) {
 				damage.do(t, filepath.Join(f.DataDir(victim), "quorum"))
 				f.Start(victim)
 				f.AwaitReady(victim)
+
+				// The victim runs as an agent, and says why.
 				status := f.Nodes[victim].LocalStatus()
 				i := slices.IndexFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnQuorumStore })
 				if i < 0 || !strings.Contains(status.Warnings[i].Message, damage.says) || status.Warnings[i].Remedy == "" {
-					t.Errorf("its own status warns of %+v, want %s with %q and a remedy", status.Warnings, fleet.WarnQuorumStore, damage.says)
+					t.Errorf("its own status warns of %+v, want %s with %q and a remedy",
+						status.Warnings, fleet.WarnQuorumStore, damage.says)
 				}
 				if status.Role != fleet.RoleNameAgent {
 					t.Errorf("its role is %s, want agent", status.Role)
 				}
+
 				id, err := f.TrySend(c)
 				if err != nil {
-					t.Fatalf("a command with two of three voters: %v", err)
+					t.Fatalf("sending with two of three voters returned %v, want success", err)
 				}
-				if got := f.CheckInvariants(id)[fleet.Success]; got != len(f.Hosts) {
-					t.Errorf("%d of %d hosts ran it", got, len(f.Hosts))
-				}
+				checkSuccesses(f, id, len(f.Hosts), "with two of three voters")
+
 				time.Sleep(time.Minute) // wait for its heartbeats to carry the warning
 				var got fleet.GetStatusResult
 				f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &got)
@@ -119,12 +114,11 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 				f := sim.New(t, 3, 1)
 				defer f.StopAll()
 				f.Crash("n2")
-				if err := os.Truncate(filepath.Join(f.DataDir("n2"), "quorum", "raft.db"), 0); err != nil {
-					t.Fatal(err)
-				}
+				testcheck.NoError(t, os.Truncate(filepath.Join(f.DataDir("n2"), "quorum", "raft.db"), 0))
 				f.Start("n2")
 				f.AwaitReady("n2")
-				warned := func() string {
+
+				remedy := func() string {
 					for _, w := range f.Nodes["n2"].LocalStatus().Warnings {
 						if w.Code == fleet.WarnQuorumStore {
 							return w.Remedy
@@ -132,9 +126,12 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 					}
 					return ""
 				}
-				if !strings.Contains(warned(), "fleet quorum replace n2 OTHER --root-key FILE") {
-					t.Errorf("n2 suggests the remedy %q", warned())
+				const want = "fleet quorum replace n2 OTHER --root-key FILE"
+				if got := remedy(); !strings.Contains(got, want) {
+					t.Errorf("n2 suggests the remedy %q, want %q", got, want)
 				}
+
+				// Take n2 out of the quorum. Without a spare host, n3 goes too, so that the number of voters stays odd.
 				c := f.Client()
 				defer c.Close()
 				if spare {
@@ -144,13 +141,14 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 				}
 				f.Await(time.Minute, "n2 is an ordinary host without a store", func() bool {
 					_, err := os.Stat(filepath.Join(f.DataDir("n2"), "quorum"))
-					return warned() == "" && errors.Is(err, fs.ErrNotExist)
+					return remedy() == "" && errors.Is(err, fs.ErrNotExist)
 				})
+
 				if spare {
 					f.ChangeQuorum(c, f.PlanReplacement(c, "n4", "n2", false))
 				} else {
 					f.Await(time.Minute, "n3 is an ordinary host", func() bool { return f.Nodes["n3"].Voter() == nil })
-					f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, "n2", false), f.Candidate(c, "n3", false)}, f.AgentKey)))
+					f.ChangeQuorum(c, planNewVoters(f, c, "n2", "n3"))
 				}
 				f.Await(time.Minute, "n2 votes again", f.VotersAre("n1", "n2", "n3"))
 			})
@@ -169,9 +167,11 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 		trust := m.Trust()
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
 		ask := func() error { return m.Member.AdmitAgent(transport.Reverse, stranger, trust, time.Now()) }
+
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {
 			t.Errorf("the leader returned %v, want a not-enrolled error", err)
 		}
+
 		for name := range f.Nodes {
 			if f.Nodes[name].ID() != m.ID() {
 				f.Crash(name)
@@ -194,14 +194,16 @@ func TestPartThatHangs(t *testing.T) {
 		n := f.Nodes["n1"]
 		hang := make(chan struct{})
 		n.Lifecycle.Run("hung", func(context.Context) error { <-hang; return nil })
+
 		began := time.Now()
 		n.Lifecycle.Fatal(errors.New("the disk has not answered"))
 		<-n.Done()
+
 		if took := time.Since(began); took > node.EndTimeout {
 			t.Errorf("the host ended after %s, want within %s", took, node.EndTimeout)
 		}
 		if err := n.Err(); err == nil || !strings.Contains(err.Error(), "the disk has not answered") {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("the host ended with %v, want the fatal error about the disk", err)
 		}
 		close(hang)
 	})

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,8 +18,7 @@ import (
 )
 
 // TestFeatureLevel checks that no entry is proposed that an older quorum member could not
-// read, and that the error names that member. Once all members are upgraded the level rises,
-// and it never falls.
+// read, and that the error names that member. Once all members are upgraded, the level rises.
 func TestFeatureLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -27,18 +27,25 @@ func TestFeatureLevel(t *testing.T) {
 		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: f.Nodes["n1"].ID()}}}
 		propose := func() error { return f.Nodes[f.AwaitLeader()].TryPropose(t.Context(), marks) }
 		level := func() uint32 { return f.Nodes[f.AwaitLeader()].Voter().Store().Features() }
-		update := func(name string) {
+		upgrade := func(name string) {
 			delete(f.Levels, name)
 			f.Crash(name)
 			f.Start(name)
 			f.AwaitReady(name)
 		}
+
+		// All voters have the older release.
 		time.Sleep(time.Minute)
-		if err := propose(); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "this host supports level 1") && !strings.Contains(err.Error(), "not supported by the release") {
-			t.Errorf("with all of an older release: %v, want a conflict", err)
+		err := propose()
+		saysWhy := strings.Contains(fmt.Sprint(err), "this host supports level 1") ||
+			strings.Contains(fmt.Sprint(err), "not supported by the release")
+		if fleet.KindOf(err) != fleet.Conflict || !saysWhy {
+			t.Errorf("with all of an older release: %v, want a conflict about the level", err)
 		}
-		update("n1")
-		update("n3")
+
+		// Only n2 has the older release, and an upgraded voter leads.
+		upgrade("n1")
+		upgrade("n3")
 		time.Sleep(time.Minute)
 		if f.AwaitLeader() == "n2" {
 			f.Crash("n2")
@@ -46,13 +53,16 @@ func TestFeatureLevel(t *testing.T) {
 			f.Start("n2")
 			f.AwaitReady("n2")
 		}
-		err := propose()
-		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "not supported by the release on voter n2") || fleet.HintOf(err) == "" {
-			t.Errorf("with n2 of an older release: %v (hint %q), want a conflict that names it", err, fleet.HintOf(err))
+
+		err = propose()
+		testcheck.Error(t, err, fleet.Conflict, "not supported by the release on voter n2")
+		if fleet.HintOf(err) == "" {
+			t.Errorf("the error %v has no hint, want one", err)
 		}
 		if got := level(); got != 1 {
-			t.Errorf("feature level %d while n2 knows only the first", got)
+			t.Errorf("feature level %d, want 1, which is all that n2 knows", got)
 		}
+
 		c := f.Client()
 		var status fleet.GetStatusResult
 		f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
@@ -62,16 +72,17 @@ func TestFeatureLevel(t *testing.T) {
 			t.Errorf("status: feature level %d, warnings %+v; want 1 and that n2 is behind", status.FeatureLevel, status.Warnings)
 		}
 		c.Close()
-		update("n2")
+
+		upgrade("n2")
 		time.Sleep(2 * time.Second) // wait for the cached levels to expire
 		if err := propose(); err != nil {
-			t.Errorf("with all updated: %v", err)
+			t.Errorf("with all upgraded: %v, want success", err)
 		}
 		if got := level(); got != entry.MaxLevel {
 			t.Errorf("feature level %d, want %d", got, entry.MaxLevel)
 		}
 
-		// Downgrading a voter does not lower the level, and a candidate with an older release is rejected.
+		// From now on, a host with an older release cannot become a voter.
 		f.Levels["n4"] = 1
 		f.Crash("n4")
 		f.Start("n4")
@@ -100,11 +111,11 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			if f.AwaitLeader() == victim {
 				victim = "n3"
 			}
+
+			// Copy the store, and let the voter acknowledge more entries afterward.
 			f.Crash(victim)
 			old := filepath.Join(t.TempDir(), "old")
-			if err := os.CopyFS(old, os.DirFS(filepath.Join(f.DataDir(victim), "quorum"))); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.CopyFS(old, os.DirFS(filepath.Join(f.DataDir(victim), "quorum"))))
 			f.Start(victim)
 			f.AwaitReady(victim)
 			for range 3 {
@@ -112,6 +123,8 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 				f.CheckInvariants(id)
 			}
 			time.Sleep(2 * crosscheck.MarkEvery) // wait until the voters' progress is recorded in the log
+
+			// Put the copy back.
 			f.Crash(victim)
 			if all { // after a full restart, only the marks in the log can reveal the rollback
 				for name := range f.Nodes {
@@ -119,26 +132,22 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 				}
 			}
 			store := filepath.Join(f.DataDir(victim), "quorum")
-			if err := os.RemoveAll(store); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.CopyFS(store, os.DirFS(old)); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.RemoveAll(store))
+			testcheck.NoError(t, os.CopyFS(store, os.DirFS(old)))
 			for name := range f.Hosts {
 				if f.Nodes[name] == nil {
 					f.Start(name)
 				}
 			}
+
 			n := f.Nodes[victim]
 			select {
 			case <-n.Done():
 			case <-time.After(time.Minute):
-				t.Fatal("a voter with a rolled-back store kept running")
+				t.Fatal("a voter with a rolled-back store kept running for a minute, want it to exit")
 			}
-			if err := n.Err(); fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), "older copy") {
-				t.Errorf("it ended with %v", err)
-			}
+			testcheck.Error(t, n.Err(), fleet.Corrupt, "older copy")
+
 			f.Hosts[victim].Kill()
 			f.Start(victim) // as the service manager would
 			f.AwaitReady(victim)
@@ -147,12 +156,10 @@ func TestVoterWithAnOlderStore(t *testing.T) {
 			}) {
 				t.Errorf("its status warns of %+v, want that its store is an older copy", ws)
 			}
+
 			c.Close()
 			c = f.Client()
-			id := f.Send(c)
-			if got := f.CheckInvariants(id)[fleet.Success]; got != len(f.Hosts) {
-				t.Errorf("%d of %d hosts ran it", got, len(f.Hosts))
-			}
+			checkSuccesses(f, f.Send(c), len(f.Hosts), "after the rollback")
 		})
 	}
 }

@@ -38,9 +38,10 @@ func TestRestoreWithFormerRootKey(t *testing.T) {
 		follows := func() bool { return f.Nodes["n3"].Trust().HasVoter(f.ID("n2")) }
 		f.Await(time.Minute, "n2 warns", warns)
 		if follows() {
-			f.T.Fatal("n3 accepted a former root key")
+			f.T.Fatal("n3 follows n2, want it to reject a trust.json signed with the former root key")
 		}
 
+		// Recover with the current key, as the warning advises.
 		f.Crash("n2")
 		sim.CopyKeyFile(f.T, change.Path, filepath.Join(f.Dir, "root.key"))
 		const force = true
@@ -49,7 +50,7 @@ func TestRestoreWithFormerRootKey(t *testing.T) {
 		f.Start("n2")
 		f.Await(time.Minute, "n3 follows", follows)
 		if warns() {
-			f.T.Error("n2 still warns")
+			f.T.Errorf("n2 still warns of %s, want no such warning after the recovery", warning.RootKeyReplaced.Code)
 		}
 	})
 }

@@ -19,13 +19,13 @@ import (
 func TestVoterWithAFullDisk(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
+
 	probe := t.TempDir()
 	if err := syscall.Mount("fleet-test", probe, "tmpfs", 0, "size=64k"); err != nil {
 		t.Skipf("needs a small disk: %v", err)
 	}
-	if err := syscall.Unmount(probe, 0); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, syscall.Unmount(probe, 0))
+
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
@@ -34,12 +34,12 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		if f.AwaitLeader() == full {
 			full = "n3"
 		}
+
+		// Move a follower's data directory to a small disk, and fill it.
 		f.Crash(full)
 		data, aside := f.DataDir(full), filepath.Join(t.TempDir(), "aside")
 		shell(t, "cp -a "+data+" "+aside)
-		if err := syscall.Mount("fleet-test", data, "tmpfs", 0, "size=32m,mode=700"); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, syscall.Mount("fleet-test", data, "tmpfs", 0, "size=32m,mode=700"))
 		defer func() { _ = syscall.Unmount(data, syscall.MNT_DETACH) }()
 		shell(t, "cp -a "+aside+"/. "+data)
 		f.Start(full)
@@ -52,7 +52,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		stopped := false
 		for range 50 { // the first commands still fit into free pages of the voter's Raft store
 			if _, err := f.TrySend(c); err != nil {
-				t.Fatalf("a command with two of three voters: %v", err)
+				t.Fatalf("sending with two of three voters returned %v, want success", err)
 			}
 			select {
 			case <-f.Nodes[full].Done():
@@ -63,26 +63,26 @@ func TestVoterWithAFullDisk(t *testing.T) {
 			break
 		}
 		if !stopped || f.Nodes[full].Err() == nil {
-			t.Fatalf("stopped %v: %v", stopped, f.Nodes[full].Err())
+			t.Fatalf("%s has stopped: %v, with the error %v; want it stopped by an error", full, stopped, f.Nodes[full].Err())
 		}
 		t.Logf("stopped: %v", f.Nodes[full].Err())
 		delete(f.Nodes, full)
 		f.Hosts[full].Kill()
+
 		id := f.Send(c)
 		time.Sleep(5 * time.Second)
 		for name := range f.Nodes {
 			if s := f.Invocation(id, name).State; s != fleet.Success {
-				t.Errorf("%s is %s after five seconds", name, s)
+				t.Errorf("%s is %s after five seconds, want Success", name, s)
 			}
 		}
-		if err := os.Remove(filler); err != nil {
-			t.Fatal(err)
-		}
+
+		testcheck.NoError(t, os.Remove(filler))
 		f.Start(full) // as the service manager would
 		began := time.Now()
 		_, states := f.AwaitCommand(id)
 		if took := time.Since(began); states[full] != fleet.Success || took > 30*time.Second {
-			t.Errorf("%s is %s, %s after it has room again", full, states[full], took)
+			t.Errorf("%s is %s, %s after it has room again; want Success within 30s", full, states[full], took)
 		}
 	})
 }

@@ -122,7 +122,7 @@ type faultInjector struct {
 	rand *rand.Rand
 }
 
-// others are all voters but one, in any order.
+// others returns all voters but one, in random order.
 func (h *faultInjector) others(but string) []string {
 	var names []string
 	for name := range h.Hosts {
@@ -143,10 +143,9 @@ func (h *faultInjector) named(names []string) []*memnet.Host {
 	return hosts
 }
 
+// kill cuts a voter's power, so that it loses what it has not synced.
 func (h *faultInjector) kill(name string) {
-	if err := h.TryKill(h.Nodes[name], name, true); err != nil {
-		h.T.Fatal(err)
-	}
+	testcheck.NoError(h.T, h.TryKill(h.Nodes[name], name, true))
 	h.Reap(name)
 }
 
@@ -166,6 +165,7 @@ func TestHistories(t *testing.T) {
 	}
 	const clients, batch = 10, 20 // a fleet for each batch of faults
 	total, voters, seed := number("FLEET_FAULTS", len(faults)), number("FLEET_VOTERS", 3), sim.Seed(t)
+
 	began, slowest := time.Now(), time.Duration(0)
 	var sum history.Verdict
 	for done := 0; done < total; done += batch {
@@ -178,22 +178,28 @@ func TestHistories(t *testing.T) {
 			slowest = max(slowest, h.injectFaults(&rec, clients, done, min(batch, total-done)))
 			virtual = time.Since(start)
 		})
+
 		v := rec.Check(30 * time.Second)
 		t.Logf("faults %d to %d of %d, in %s of virtual time: %s", done+1, min(done+batch, total), total, virtual.Round(time.Second), v)
 		for _, key := range v.Illegal {
 			t.Errorf("FLEET_SEED=%d: the history of %q is not linearizable:\n%s", seed, key, rec.Of(key))
 		}
 		if len(v.Undecided) > 0 {
-			t.Errorf("the linearizability check timed out for %v", v.Undecided)
+			t.Errorf("the linearizability check timed out for %v, want a verdict for every key", v.Undecided)
 		}
-		sum.Operations, sum.Unknown, sum.Keys = sum.Operations+v.Operations, sum.Unknown+v.Unknown, sum.Keys+v.Keys
+
+		sum.Operations += v.Operations
+		sum.Unknown += v.Unknown
+		sum.Keys += v.Keys
 		if t.Failed() {
 			break
 		}
 	}
+
 	t.Logf("%d faults on %d voters, %d operations (%d of unknown outcome) by %d clients on %d keys: 0 illegal; "+
 		"commits resumed within %s of each fault; %s of real time",
-		total, voters, sum.Operations, sum.Unknown, clients, sum.Keys, slowest.Round(10*time.Millisecond), time.Since(began).Round(time.Second))
+		total, voters, sum.Operations, sum.Unknown, clients, sum.Keys,
+		slowest.Round(10*time.Millisecond), time.Since(began).Round(time.Second))
 }
 
 // injectFaults runs a number of faults, and returns the longest time from healing a fault to
@@ -206,21 +212,27 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 	}
 	open := func(addrs ...string) *client.Client {
 		for {
-			c, err := client.Open(t.Context(), h.Credential, client.Options{Dial: h.OperatorHost.DialContext, Addresses: addrs, Timeout: 5 * time.Second})
+			c, err := client.Open(t.Context(), h.Credential, client.Options{
+				Dial: h.OperatorHost.DialContext, Addresses: addrs, Timeout: 5 * time.Second,
+			})
 			if err == nil {
 				return c
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
+
+	// The host already has a name, so the history starts with a write of that name.
 	keys := history.Keys{Node: h.Nodes["n1"].ID(), Labels: 16, Targets: 8}
 	probe := open(voters...)
 	defer probe.Close()
 	first := rec.Process()
 	first.Do(history.Op{Key: "name", Verb: history.Write, Value: "n1"}, func() history.Result {
-		return history.Result{Unknown: probe.Call(t.Context(), "RenameNode", fleet.RenameNodeRequest{InstanceId: string(keys.Node), Name: "n1"}, nil) != nil}
+		err := probe.Call(t.Context(), "RenameNode", fleet.RenameNodeRequest{InstanceId: string(keys.Node), Name: "n1"}, nil)
+		return history.Result{Unknown: err != nil}
 	})
 
+	// Each client works through one voter.
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var work sync.WaitGroup
@@ -232,6 +244,8 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 			rec.Work(ctx, paced{c}, keys, own, &answered)
 		})
 	}
+
+	// Watch for two leaders in one term.
 	leaders := map[uint64]string{} // by term
 	work.Go(func() {
 		for ctx.Err() == nil {
@@ -239,7 +253,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 				if m := n.Voter(); m != nil {
 					if s := m.Member.Raft.Stats(); s.State == "Leader" {
 						if other := leaders[s.Term]; other != "" && other != name {
-							t.Errorf("%s and %s lead in term %d", other, name, s.Term)
+							t.Errorf("%s and %s lead in term %d, want one leader", other, name, s.Term)
 						}
 						leaders[s.Term] = name
 					}
@@ -248,12 +262,14 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 			time.Sleep(50 * time.Millisecond)
 		}
 	})
+
 	for i := range number {
 		time.Sleep(time.Duration(h.rand.IntN(1000)) * time.Millisecond)
 		f := faults[(from+i)%len(faults)]
 		heal := f.do(h)
 		time.Sleep(time.Duration(1000+h.rand.IntN(6000)) * time.Millisecond)
 		heal()
+
 		mended := time.Now()
 		for {
 			ctx, give := context.WithTimeout(t.Context(), time.Second)
@@ -269,6 +285,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 		slowest = max(slowest, time.Since(mended))
 		rec.Settle(t.Context(), probe, keys) // read now, before new writes can mask a lost one
 	}
+
 	time.Sleep(time.Second)
 	stop()
 	work.Wait()
@@ -277,12 +294,12 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 	hashes := map[string]string{}
 	for name, n := range h.Nodes {
 		if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
-			t.Errorf("final read on %s: %v", name, err)
+			t.Errorf("the final read on %s returned %v, want success", name, err)
 		}
 		hashes[n.RaftMember().FSM.Hash().String()] = name
 	}
 	if len(hashes) != 1 {
-		t.Errorf("the voters' final states differ: %v", hashes)
+		t.Errorf("the voters' final states have the hashes %v, want one hash", hashes)
 	}
 	if answered.Load() == 0 {
 		t.Error("no operation completed, so the test checked nothing")

@@ -51,14 +51,17 @@ func TestQuorumRemove(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
+
 		leader := f.AwaitLeader()
 		other := "n1"
 		if leader == other {
 			other = "n2"
 		}
+
 		req := f.PlanRemoval(c, leader, other)
 		began := time.Now()
 		f.ChangeQuorum(c, req)
+
 		stay := []string{}
 		for _, name := range []string{"n1", "n2", "n3", "n4", "n5"} {
 			if name != leader && name != other {
@@ -66,11 +69,14 @@ func TestQuorumRemove(t *testing.T) {
 			}
 		}
 		if !f.VotersAre(stay...)() {
-			t.Errorf("%v vote, want %v", f.RaftVoters(f.Leader()), stay)
+			t.Errorf("the voters are %v, want %v", f.RaftVoters(f.Leader()), stay)
 		}
+
 		f.ChangeQuorum(c, req) // the request is idempotent
+
+		// Within 30 seconds of the change, the removed voters are agents, and no host treats them as voters.
 		for _, gone := range []string{leader, other} {
-			f.Await(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
+			f.Await(30*time.Second-time.Since(began), gone+" is an agent, and has no connection as a voter", func() bool {
 				if f.Nodes[gone].Voter() != nil || f.Nodes[gone].FleetView.Role() != fleet.RoleNameAgent {
 					return false
 				}
@@ -81,27 +87,34 @@ func TestQuorumRemove(t *testing.T) {
 				}
 				return true
 			})
-			if ws := f.Nodes[gone].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
-				t.Errorf("%s warns as if the fleet had been recovered: %+v", gone, ws)
+			if ws := f.Nodes[gone].LocalStatus().Warnings; includesCode(ws, warning.Fenced.Code) {
+				t.Errorf("%s warns of %+v, want no %s: the fleet was not recovered", gone, ws, warning.Fenced.Code)
 			}
 		}
-		id := f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 6 {
-			t.Errorf("after 5 became 3: %v", counts)
-		}
+
+		checkSuccesses(f, f.Send(c), 6, "after 5 voters became 3")
+
 		// Certificates issued by a removed voter stay valid for a week.
 		trust := f.Trust(c)
-		for _, i := range trust.Issuers {
-			wantUntil := !slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == i.Node })
-			if (i.Until != 0) != wantUntil || wantUntil && time.Until(time.Unix(0, i.Until)) > voterplan.IssuerOverlap {
-				t.Errorf("issuing key of %s until %d", i.Node, i.Until)
+		for _, issuer := range trust.Issuers {
+			votes := slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == issuer.Node })
+			until := time.Unix(0, issuer.Until)
+			if votes && issuer.Until != 0 {
+				t.Errorf("the issuing key of voter %s ends at %s, want no end", issuer.Node, until)
+			}
+			if !votes && (issuer.Until == 0 || time.Until(until) > voterplan.IssuerOverlap) {
+				t.Errorf("the issuing key of removed voter %s has Until %d, want an end within %s",
+					issuer.Node, issuer.Until, voterplan.IssuerOverlap)
 			}
 		}
+
 		// Removed voters can be added again, with new keys and a new log.
-		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, leader, false), f.Candidate(c, other, false)}, f.AgentKey)))
-		if len(f.RaftVoters(f.Leader())) != 5 {
-			t.Errorf("%v vote after the two came back", f.RaftVoters(f.Leader()))
+		f.ChangeQuorum(c, planNewVoters(f, c, leader, other))
+		if got := f.RaftVoters(f.Leader()); len(got) != 5 {
+			t.Errorf("the voters are %v after the two came back, want 5", got)
 		}
+
+		// Shrink the quorum to three voters again, and then to one.
 		f.ChangeQuorum(c, f.PlanRemoval(c, leader, other))
 		f.Await(30*time.Second, "they are ordinary hosts again", func() bool {
 			return f.Nodes[leader].Voter() == nil && f.Nodes[other].Voter() == nil
@@ -109,10 +122,7 @@ func TestQuorumRemove(t *testing.T) {
 		last := stay[0]
 		f.ChangeQuorum(c, f.PlanRemoval(c, stay[1], stay[2]))
 		f.Await(30*time.Second, "one voter is left", f.VotersAre(last))
-		id = f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 6 {
-			t.Errorf("after 3 became 1: %v", counts)
-		}
+		checkSuccesses(f, f.Send(c), 6, "after 3 voters became 1")
 	})
 }
 
@@ -148,9 +158,11 @@ func TestQuorumReplace(t *testing.T) {
 				c := f.Client()
 				defer c.Close()
 				old := tc.old(f)
+
 				id := f.Send(c)
 				before := f.Trust(c).Version
 				f.ChangeQuorum(c, f.PlanReplacement(c, old, by, false))
+
 				want := []string{by}
 				for i := range tc.voters {
 					if name := fmt.Sprintf("n%d", i+1); name != old {
@@ -160,17 +172,17 @@ func TestQuorumReplace(t *testing.T) {
 				slices.Sort(want)
 				f.Await(30*time.Second, strings.Join(want, ", ")+" vote", f.VotersAre(want...))
 				if v := f.Trust(c).Version; v != before+1 {
-					t.Errorf("trust.json went from version %d to %d", before, v)
+					t.Errorf("trust.json has version %d, want %d: a replacement is one change", v, before+1)
 				}
+
 				if f.Nodes[old] == nil {
 					f.Start(old) // the old voter must discover that it was replaced
 				}
 				f.Await(time.Minute, old+" is an ordinary host", func() bool { return f.Nodes[old].Voter() == nil })
+
+				// The command that was in flight keeps its guarantees, and a new one runs everywhere.
 				f.CheckInvariants(id)
-				id = f.Send(c)
-				if counts := f.CheckInvariants(id); counts[fleet.Success] != tc.voters+2 {
-					t.Errorf("after the replacement: %v", counts)
-				}
+				checkSuccesses(f, f.Send(c), tc.voters+2, "after the replacement")
 			})
 		})
 	}
@@ -188,15 +200,19 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
 		f.Crash(others[0])
 		f.Crash(others[1])
+
+		// Of the three voters that would remain, only the leader is up.
 		req := f.PlanRemoval(c, others[2], others[3])
 		before := f.Trust(c).Version
 		_, err := f.TryChangeQuorum(c, req)
-		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "voters would be reachable") || !strings.Contains(fleet.HintOf(err), "--force") {
-			t.Errorf("removing two of the three reachable voters: %v", err)
+		testcheck.Error(t, err, fleet.Conflict, "voters would be reachable")
+		if hint := fleet.HintOf(err); !strings.Contains(hint, "--force") {
+			t.Errorf("the hint is %q, want it to name --force", hint)
 		}
 		if v := f.Trust(c).Version; v != before {
-			t.Errorf("trust.json version %d was committed despite the error", v)
+			t.Errorf("trust.json has version %d after the refusal, want %d as before", v, before)
 		}
+
 		// The two offline voters can be removed.
 		f.ChangeQuorum(c, f.PlanRemoval(c, others[0], others[1]))
 		if len(f.RaftVoters(f.Leader())) != 3 {
@@ -208,7 +224,7 @@ func TestQuorumChangeIsRefused(t *testing.T) {
 }
 
 // TestQuorumRemoveIsFinishedByTheNextLeader crashes the leader right after it commits a
-// trust.json that removes two voters.
+// trust.json that removes two voters. The next leader must remove them from Raft.
 func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -219,6 +235,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		defer c.Close()
 		leader := f.AwaitLeader()
 		others := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4", "n5"}, func(name string) bool { return name == leader })
+
 		req := f.PlanRemoval(c, others[0], others[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -234,9 +251,11 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		}
 		f.Crash(leader)
 		<-answered // the result does not matter
+
 		want := append([]string{leader}, others[2:]...)
 		slices.Sort(want)
-		f.Await(time.Minute, "those of trust.json vote", f.VotersAre(want...))
+		f.Await(time.Minute, "the voters are those of trust.json", f.VotersAre(want...))
+
 		f.Start(leader)
 		f.Await(time.Minute, "they are ordinary hosts", func() bool {
 			return f.Nodes[others[0]].Voter() == nil && f.Nodes[others[1]].Voter() == nil
@@ -254,12 +273,16 @@ func TestTwoChangesAtOnce(t *testing.T) {
 		c := f.Client()
 		defer c.Close()
 		first, second := f.PlanReplacement(c, "n2", "n4", false), f.PlanReplacement(c, "n3", "n5", false)
+
 		f.ChangeQuorum(c, first)
-		if _, err := f.TryChangeQuorum(c, second); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(fleet.HintOf(err), "run the command again") {
-			t.Errorf("the second change: %v", err)
+		_, err := f.TryChangeQuorum(c, second)
+		if hint := fleet.HintOf(err); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(hint, "run the command again") {
+			t.Errorf("the second change returned %v with the hint %q, want a conflict that says to run the command again", err, hint)
 		}
 		f.Await(time.Minute, "what the first decided stands", f.VotersAre("n1", "n3", "n4"))
 		f.ChangeQuorum(c, first) // a retry does not count as a second change
+
+		// The second operator follows the hint.
 		f.ChangeQuorum(c, f.PlanReplacement(c, "n3", "n5", false))
 		f.Await(time.Minute, "both are decided", f.VotersAre("n1", "n4", "n5"))
 	})
@@ -270,11 +293,13 @@ func createActivationVia(f *sim.Fleet, name string) (fleet.ActivationID, error) 
 	return createActivationViaNode(f, f.Nodes[name])
 }
 
+// createActivationViaNode is like createActivationVia. It does not read f.Nodes, so any goroutine may call it.
 func createActivationViaNode(f *sim.Fleet, n *sim.Node) (fleet.ActivationID, error) {
 	m := n.Voter()
 	if m == nil {
 		return "", fmt.Errorf("%s is not a quorum member", n.Name())
 	}
+
 	code, err := identity.NewCode()
 	if err != nil {
 		return "", err
@@ -285,9 +310,15 @@ func createActivationViaNode(f *sim.Fleet, n *sim.Node) (fleet.ActivationID, err
 		return "", err
 	}
 	proof := identity.SignProof(f.Credential.Key, identity.Proof{
-		Fleet: f.Credential.Fleet, Operator: f.Credential.Operator, Key: f.Credential.Key.Public().ID(), Operation: "CreateActivation",
-		Body: fleet.Sum(body), Nonce: [16]byte(key[:16]), NotAfter: f.Clock(sim.Operator)().Add(5 * time.Minute).UnixNano(),
+		Fleet:     f.Credential.Fleet,
+		Operator:  f.Credential.Operator,
+		Key:       f.Credential.Key.Public().ID(),
+		Operation: "CreateActivation",
+		Body:      fleet.Sum(body),
+		Nonce:     [16]byte(key[:16]),
+		NotAfter:  f.Clock(sim.Operator)().Add(5 * time.Minute).UnixNano(),
 	})
+
 	ctx, cancel := context.WithTimeout(f.T.Context(), 5*time.Second)
 	defer cancel()
 	answer, err := m.Control.Mutate(ctx, "CreateActivation", body, proof)
@@ -310,11 +341,13 @@ func TestQuorumRecover(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_RECOVERIES")); err == nil {
 		rounds = n
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
 		all := []string{"n1", "n2", "n3"}
 		fenced, splits := 0, 0
+
 		for round := range rounds {
 			survivor := all[rand.N(3)]
 			var lost []string
@@ -323,13 +356,13 @@ func TestQuorumRecover(t *testing.T) {
 					lost = append(lost, name)
 				}
 			}
-			// Crash one voter early, so that the voters' logs differ.
+
+			// Make the voters' logs differ: first a lost voter lags, and in the next round the survivor does.
 			if round%2 == 0 {
 				f.Crash(lost[0])
 				f.AwaitLeader()
-				if _, err := createActivationVia(f, survivor); err != nil {
-					t.Fatal(err)
-				}
+				_, err := createActivationVia(f, survivor)
+				testcheck.NoError(t, err)
 			} else {
 				f.Net.Isolate(f.Hosts[survivor])
 				f.Await(time.Minute, "the others decide without the survivor", func() bool {
@@ -341,30 +374,33 @@ func TestQuorumRecover(t *testing.T) {
 			f.Crash(lost[1])
 			f.Net.HealAll()
 			f.Await(time.Minute, "the survivor leads no more", func() bool { return !f.Nodes[survivor].Leads() })
+
+			// Recover from the survivor, which must be stopped first.
 			if _, err := f.TryRecover(survivor, false); fleet.KindOf(err) != fleet.Conflict {
-				t.Fatalf("recovery of a host that runs: %v", err)
+				t.Fatalf("the recovery of a running host returned %v, want a conflict", err)
 			}
 			previous := f.Nodes[survivor].Trust().Epoch
 			f.Crash(survivor)
 			r, err := f.TryRecover(survivor, false)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if r.Epoch <= previous || len(r.Voters) != 2 {
-				t.Errorf("round %d: %+v", round, r)
+				t.Errorf("round %d: the recovery returned %+v, want an epoch after %d, and 2 voters", round, r, previous)
 			}
 			f.Start(survivor)
 			f.Await(time.Minute, "the survivor decides alone", f.VotersAre(survivor))
+
 			acknowledged := []fleet.ActivationID{}
-			note := func(name string) {
+			tryWrite := func(name string) {
 				if id, err := createActivationVia(f, name); err == nil {
 					acknowledged = append(acknowledged, id)
 				}
 			}
-			note(survivor)
-			if ws := f.Nodes[survivor].LocalStatus().Warnings; !slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
-				t.Errorf("the survivor does not warn: %+v", ws)
+			tryWrite(survivor)
+			if ws := f.Nodes[survivor].LocalStatus().Warnings; !includesCode(ws, warning.Recovered.Code) {
+				t.Errorf("the survivor warns of %+v, want %s", ws, warning.Recovered.Code)
 			}
+
+			// The lost pair returns, and all three hosts are asked to write.
 			partitioned := round%3 == 2
 			if partitioned {
 				f.Net.Isolate(f.Hosts[survivor])
@@ -379,15 +415,17 @@ func TestQuorumRecover(t *testing.T) {
 			}
 			for range 20 {
 				for _, name := range all {
-					note(name)
+					tryWrite(name)
 				}
 				time.Sleep(time.Second)
 			}
+
+			// The pair is fenced, and whatever was acknowledged is in the survivor's state.
 			f.Await(30*time.Second, "the lost ones are ordinary hosts", func() bool {
 				return f.Nodes[lost[0]].Voter() == nil && f.Nodes[lost[1]].Voter() == nil
 			})
 			for _, name := range lost {
-				if ws := f.Nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
+				if includesCode(f.Nodes[name].LocalStatus().Warnings, warning.Fenced.Code) {
 					fenced++
 				}
 			}
@@ -395,27 +433,27 @@ func TestQuorumRecover(t *testing.T) {
 			for _, id := range acknowledged {
 				if store.Activation(id) == nil {
 					splits++
-					t.Errorf("round %d: an acknowledged write is missing from the fleet", round)
+					t.Errorf("round %d: the survivor lacks activation %s, want every acknowledged write", round, id)
 				}
 			}
 			if len(acknowledged) < 15 {
-				t.Errorf("round %d: %d requests were acknowledged", round, len(acknowledged))
+				t.Errorf("round %d: %d requests were acknowledged, want at least 15", round, len(acknowledged))
 			}
+
+			// Make the pair voters again, for the next round.
 			c := f.Client()
-			f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, lost[0], false), f.Candidate(c, lost[1], false)}, f.AgentKey)))
+			f.ChangeQuorum(c, planNewVoters(f, c, lost...))
 			f.Await(time.Minute, "three vote again", f.VotersAre(all...))
-			if ws := f.Nodes[survivor].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Recovered.Code }) {
-				t.Errorf("the warning remains with three voters: %+v", ws)
+			if ws := f.Nodes[survivor].LocalStatus().Warnings; includesCode(ws, warning.Recovered.Code) {
+				t.Errorf("with three voters, the survivor warns of %+v, want no %s", ws, warning.Recovered.Code)
 			}
-			id := f.Send(c)
-			if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
-				t.Errorf("round %d: %v", round, counts)
-			}
+			checkSuccesses(f, f.Send(c), 4, fmt.Sprint("round ", round))
 			t.Logf("round %d: %s recovered, %d requests acknowledged", round, survivor, len(acknowledged))
 			c.Close()
 		}
+
 		if fenced != 2*rounds {
-			t.Errorf("%d of %d hosts that came back said that they are fenced", fenced, 2*rounds)
+			t.Errorf("%d hosts that came back said that they are fenced, want all %d", fenced, 2*rounds)
 		}
 		t.Logf("%d recoveries, %d hosts came back fenced, %d split brains", rounds, fenced, splits)
 	})
@@ -435,26 +473,33 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 				t.Errorf("recovery of %s: %v; want %q", name, err, want)
 			}
 		}
+
 		f.Crash("n4")
 		refused("n4", "this host is not a voter")
+
+		// A host counts itself, so one voter that answers is enough for a majority.
 		f.Crash("n3")
 		refused("n3", "still has a quorum: this host and n1, n2 form a majority of the 3 voters")
 		f.Crash("n2")
 		refused("n2", "still has a quorum: this host and n1 form a majority of the 3 voters")
+
+		// Now every voter is down, and only a wrong clock stands in the way.
 		f.Crash("n1")
 		f.SetSkew("n1", -time.Hour)
 		refused("n1", "this host's clock shows")
 		f.SetSkew("n1", 0)
 		before, err := f.TryRecover("n1", false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+
 		// Try a second recovery from a voter that is unaware of the first.
 		refused("n2", "this host is out of date")
-		again, err := f.TryRecover("n1", false) // a retry, as if the caller had been interrupted after the recovery finished
+
+		// A retry works, as if the caller had been interrupted after the recovery finished.
+		again, err := f.TryRecover("n1", false)
 		if err != nil || again.Epoch <= before.Epoch {
-			t.Errorf("the same host again: %+v, %v", again, err)
+			t.Errorf("the retry returned %+v, %v; want an epoch after %d", again, err, before.Epoch)
 		}
+
 		f.Start("n1")
 		f.Await(time.Minute, "n1 decides alone", f.VotersAre("n1"))
 		for _, name := range []string{"n2", "n3", "n4"} {
@@ -462,10 +507,7 @@ func TestQuorumRecoverRefuses(t *testing.T) {
 		}
 		c := f.Client()
 		defer c.Close()
-		id := f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
-			t.Errorf("after the recovery: %v", counts)
-		}
+		checkSuccesses(f, f.Send(c), 4, "after the recovery")
 	})
 }
 
@@ -479,6 +521,7 @@ func TestQuorumChanges(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("FLEET_TEST_CHANGES")); err == nil {
 		rounds = n
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 2)
 		defer f.StopAll()
@@ -488,6 +531,7 @@ func TestQuorumChanges(t *testing.T) {
 				f.Credential.Addresses = append(f.Credential.Addresses, f.Address(name))
 			}
 		}
+
 		// The load generator uses a copy of the running hosts. Waiting under a lock that it needs
 		// would stop virtual time.
 		var running atomic.Pointer[map[string]*sim.Node]
@@ -497,9 +541,12 @@ func TestQuorumChanges(t *testing.T) {
 			running.Store(&nodes)
 		}
 		publish("")
+
 		var mu sync.Mutex // guards what follows
 		var acknowledged []fleet.ActivationID
 		leaders := map[uint64]string{} // used by one goroutine until it has ended
+
+		// Write through every voter.
 		ctx, end := context.WithCancel(t.Context())
 		var load sync.WaitGroup
 		for i := range all {
@@ -517,13 +564,15 @@ func TestQuorumChanges(t *testing.T) {
 				}
 			})
 		}
+
+		// Watch for two leaders in one term.
 		load.Go(func() {
 			for ctx.Err() == nil {
 				for name, n := range *running.Load() {
 					if m := n.Voter(); m != nil && m.Member.Raft.IsLeader() {
 						term := m.Member.Raft.Stats().Term
 						if other := leaders[term]; other != "" && other != name {
-							t.Errorf("%s and %s lead in term %d", other, name, term)
+							t.Errorf("%s and %s lead in term %d, want one leader", other, name, term)
 						}
 						leaders[term] = name
 					}
@@ -531,8 +580,10 @@ func TestQuorumChanges(t *testing.T) {
 				time.Sleep(50 * time.Millisecond)
 			}
 		})
+
 		done := 0
 		for round := range rounds {
+			// Shuffle the voters. The first one is the outgoing voter, if the change has one.
 			c := f.Client()
 			var voting []string
 			for _, v := range f.Trust(c).Voters {
@@ -550,6 +601,7 @@ func TestQuorumChanges(t *testing.T) {
 					others = append(others, name)
 				}
 			}
+
 			heal := func() {}
 			switch sick := rand.N(3); {
 			case sick == 0: // the outgoing voter is dead
@@ -570,6 +622,8 @@ func TestQuorumChanges(t *testing.T) {
 				heal = f.Net.HealAll
 			}
 			f.AwaitLeader()
+
+			// Five voters shrink to three. Three grow to five, or one of them is replaced.
 			var req *fleet.ChangeQuorumRequest
 			var what string
 			switch {
@@ -578,7 +632,7 @@ func TestQuorumChanges(t *testing.T) {
 				req = f.PlanRemoval(c, voting[0], voting[1])
 			case rand.N(3) == 0:
 				what = "add " + strings.Join(others, " ")
-				req = f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, others[0], false), f.Candidate(c, others[1], false)}, f.AgentKey))
+				req = planNewVoters(f, c, others[0], others[1])
 			default:
 				what = "replace " + voting[0] + " by " + others[0]
 				req = f.PlanReplacement(c, voting[0], others[0], false)
@@ -591,6 +645,8 @@ func TestQuorumChanges(t *testing.T) {
 				done++
 			}
 			c.Close()
+
+			// Whatever the outcome, the voters in trust.json, those in Raft and the hosts that act as voters become the same.
 			f.Await(2*time.Minute, "trust.json and Raft agree: "+what, func() bool {
 				l := f.Leader()
 				if l == "" {
@@ -609,18 +665,22 @@ func TestQuorumChanges(t *testing.T) {
 		}
 		end()
 		load.Wait()
+
 		last := f.Nodes[f.AwaitLeader()].Voter()
-		if _, err := last.Control.Read(t.Context(), false); err != nil {
-			t.Fatal(err)
-		}
+		_, err := last.Control.Read(t.Context(), false)
+		testcheck.NoError(t, err)
+
 		lost := 0
 		for _, id := range acknowledged {
 			if last.Member.FSM.Store().Activation(id) == nil {
 				lost++
 			}
 		}
-		if lost > 0 || done < rounds/2 {
-			t.Errorf("%d of %d acknowledged requests are lost, %d of %d changes were made", lost, len(acknowledged), done, rounds)
+		if lost > 0 {
+			t.Errorf("%d of %d acknowledged requests are lost, want none", lost, len(acknowledged))
+		}
+		if done < rounds/2 {
+			t.Errorf("%d of %d changes were made, want at least half", done, rounds)
 		}
 		t.Logf("%d changes, %d terms, %d requests acknowledged, %d lost", done, len(leaders), len(acknowledged), lost)
 	})
@@ -654,15 +714,17 @@ func TestLostVotersReturnLate(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := sim.New(t, 3, 1)
 				defer f.StopAll()
+
 				for _, name := range []string{"n1", "n2", "n3"} {
 					f.Crash(name)
 				}
-				if _, err := f.TryRecover("n1", false); err != nil {
-					t.Fatal(err)
-				}
+				_, err := f.TryRecover("n1", false)
+				testcheck.NoError(t, err)
 				f.Start("n1")
 				f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n1"))
 				f.Credential.Addresses = []string{f.Address("n1"), f.Address("n4")}
+
+				// The recovered fleet moves on while n2 and n3 are off.
 				if tc.meanwhile != nil {
 					c := f.Client()
 					tc.meanwhile(f, c)
@@ -676,6 +738,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 				f.Start("n1")
 				f.Start("n4")
 				f.Await(time.Minute, "the fleet decides", func() bool { return f.Leader() != "" })
+
 				lost := []*memnet.Host{f.Hosts["n2"], f.Hosts["n3"]}
 				if tc.partitioned {
 					f.Net.Partition(lost, []*memnet.Host{f.Hosts["n1"], f.Hosts["n4"]})
@@ -683,24 +746,27 @@ func TestLostVotersReturnLate(t *testing.T) {
 				f.Start("n2")
 				f.Start("n3")
 				if tc.partitioned {
-					f.Await(time.Minute, "the lost ones find together", func() bool {
+					f.Await(time.Minute, "the lost voters form a quorum of their own", func() bool {
 						_, err := createActivationVia(f, "n2")
 						return err == nil
 					})
 					f.Net.HealAll()
 					time.Sleep(30 * time.Second)
 				}
+
+				// Now that they can reach the fleet, they accept no write.
 				for range 30 {
 					for _, name := range []string{"n2", "n3"} {
 						if id, err := createActivationVia(f, name); err == nil {
-							t.Fatalf("%s acknowledged %s, which is not in the fleet", name, id)
+							t.Fatalf("%s acknowledged %s, which is not in the fleet; want a refusal", name, id)
 						}
 					}
 					time.Sleep(time.Second)
 				}
 				for _, name := range []string{"n2", "n3"} {
-					if n := f.Nodes[name]; n.Voter() != nil || n.QuorumRole.Retired.Load() == nil || !n.QuorumRole.Retired.Load().Fenced {
-						t.Errorf("%s is %s, and does not say that it is fenced", name, n.FleetView.Role())
+					n := f.Nodes[name]
+					if retired := n.QuorumRole.Retired.Load(); n.Voter() != nil || retired == nil || !retired.Fenced {
+						t.Errorf("%s has the role %s and retired as %+v, want a fenced agent", name, n.FleetView.Role(), retired)
 					}
 				}
 			})
@@ -718,40 +784,36 @@ func TestRecoveredTwice(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			f.Crash(name)
 		}
+
 		first, err := f.TryRecover("n1", false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		second, err := f.TryRecover("n2", true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if second.Epoch <= first.Epoch {
-			t.Errorf("epoch %d and then %d: neither fences the other", first.Epoch, second.Epoch)
+			t.Errorf("the second recovery has epoch %d, want more than the first one's %d", second.Epoch, first.Epoch)
 		}
+
 		f.Start("n2")
 		f.Await(time.Minute, "n2 decides alone", f.VotersAre("n2"))
 		f.Start("n1")
 		for range 30 {
 			if id, err := createActivationVia(f, "n1"); err == nil {
-				t.Fatalf("n1 acknowledged %s, which is not in the fleet", id)
+				t.Fatalf("n1 acknowledged %s, which is not in the fleet; want a refusal", id)
 			}
 			time.Sleep(time.Second)
 		}
-		if n := f.Nodes["n1"]; n.QuorumRole.Retired.Load() == nil || !n.QuorumRole.Retired.Load().Fenced {
-			t.Errorf("n1 is %s, and does not say that it is fenced", n.FleetView.Role())
+		n1 := f.Nodes["n1"]
+		if retired := n1.QuorumRole.Retired.Load(); retired == nil || !retired.Fenced {
+			t.Errorf("n1 has the role %s and retired as %+v, want it fenced", n1.FleetView.Role(), retired)
 		}
-		warned := func() bool {
-			return slices.ContainsFunc(f.Nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code })
+
+		// It warns for as long as it keeps its old log.
+		if ws := n1.LocalStatus().Warnings; !includesCode(ws, warning.Fenced.Code) {
+			t.Errorf("n1 warns of %+v, want %s", ws, warning.Fenced.Code)
 		}
-		if !warned() {
-			t.Error("n1 does not warn that it is fenced")
-		}
-		if err := os.RemoveAll(filepath.Join(f.DataDir("n1"), enrollment.RetiredDir)); err != nil {
-			t.Fatal(err)
-		}
-		if warned() {
-			t.Error("n1 still warns after its old log was deleted")
+		testcheck.NoError(t, os.RemoveAll(filepath.Join(f.DataDir("n1"), enrollment.RetiredDir)))
+		if ws := n1.LocalStatus().Warnings; includesCode(ws, warning.Fenced.Code) {
+			t.Errorf("n1 warns of %+v after its old log was deleted, want no %s", ws, warning.Fenced.Code)
 		}
 	})
 }
@@ -766,34 +828,27 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			f.Crash(name)
 		}
-		if _, err := f.TryRecover("n1", false); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.TryRecover("n1", false)
+		testcheck.NoError(t, err)
 		dir, info, err := enrollment.OpenDir(f.DataDir("n1"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		trust, err := dir.Trust(info.Root())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+
+		// n1 stays off, so n4 gets its quorum certificates before it can hear of the recovery.
 		n := f.Nodes["n4"]
 		candidate, err := n.QuorumRole.Candidate(false)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		req := f.SignPlan(voterplan.PlanAddition(trust, [][]byte{candidate}, f.AgentKey))
-		if err := n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		err = n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
-		}); err != nil {
-			t.Fatal(err)
-		}
-		if err := n.TrustStore.Adopt(trust.Raw()); err != nil { // as the next heartbeat would
-			t.Fatal(err)
-		}
+		})
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, n.TrustStore.Adopt(trust.Raw())) // as the next heartbeat would
 		time.Sleep(10 * time.Second)
+
 		if n.Voter() == nil || n.QuorumRole.Retired.Load() != nil {
-			t.Errorf("n4 is %s: %+v", n.FleetView.Role(), n.QuorumRole.Retired.Load())
+			t.Errorf("n4 has the role %s and retired as %+v, want a quorum member", n.FleetView.Role(), n.QuorumRole.Retired.Load())
 		}
 	})
 }
@@ -810,21 +865,23 @@ func TestNotOutsideYet(t *testing.T) {
 		defer c.Close()
 		trust := f.Trust(c)
 		req := f.SignPlan(voterplan.PlanAddition(trust, [][]byte{f.Candidate(c, "n2", false)}, f.AgentKey))
+
 		n := f.Nodes["n2"]
-		if err := n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		err := n.Membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
-		}); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := n.Heartbeat(t.Context(), f.ID("n1")); err != nil {
-			t.Fatal(err)
-		}
+		})
+		testcheck.NoError(t, err)
+		_, err = n.Heartbeat(t.Context(), f.ID("n1"))
+		testcheck.NoError(t, err)
 		time.Sleep(10 * time.Second)
+
 		if n.Voter() == nil || n.RaftMember().AddedToRaft() {
-			t.Fatalf("n2 is %s before being added to Raft: %+v", n.FleetView.Role(), n.QuorumRole.Retired.Load())
+			t.Fatalf("n2 has the role %s and retired as %+v, want a quorum member that is not in Raft yet",
+				n.FleetView.Role(), n.QuorumRole.Retired.Load())
 		}
+
 		f.ChangeQuorum(c, req)
-		f.Await(time.Minute, "n2 has its place", func() bool { return n.RaftMember() != nil && n.RaftMember().AddedToRaft() })
+		f.Await(time.Minute, "n2 is added to Raft", func() bool { return n.RaftMember() != nil && n.RaftMember().AddedToRaft() })
 	})
 }
 
@@ -837,9 +894,11 @@ func TestStoppingVoterIsOnlyUnavailable(t *testing.T) {
 		f.Crash("n2")
 		f.Crash("n3")
 		time.Sleep(10 * time.Second)
+
 		ctx, stop := context.WithCancel(t.Context())
 		time.AfterFunc(50*time.Millisecond, stop)
 		_, err := f.Nodes["n1"].Voter().Control.Enrol(ctx, nil)
+
 		testcheck.Error(t, err, fleet.Unavailable, "stopped waiting")
 	})
 }
@@ -856,6 +915,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		c := f.Client()
 		defer c.Close()
 		req := f.PlanGrowth(c, 3)
+
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(t.Context(), "ChangeQuorum", req, nil) }()
 		first := f.Nodes["n1"].Voter()
@@ -869,12 +929,11 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		f.Crash("n1")
 		<-answered // the result does not matter
 		f.Start("n1")
+
 		deadline := time.Now().Add(5 * time.Minute)
 		for {
 			servers, err := f.Nodes["n1"].RaftMember().Raft.Servers()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			voters := 0
 			for _, s := range servers {
 				if s.Voter {
@@ -885,10 +944,11 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 				break
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("%d voters of 3 five minutes after the crash", voters)
+				t.Fatalf("Raft has %d voters five minutes after the crash, want 3", voters)
 			}
 			time.Sleep(time.Second)
 		}
+
 		c2 := f.Client()
 		defer c2.Close()
 		id := f.Send(c2)
@@ -907,6 +967,7 @@ func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 		c := f.Client()
 		defer c.Close()
 		req := f.PlanGrowth(c, 3)
+
 		const times = 3
 		answered := make(chan error, times)
 		for range times {
@@ -919,9 +980,10 @@ func TestQuorumAddIsRepeatedWhileItRuns(t *testing.T) {
 				answered <- err
 			}()
 		}
+
 		for range times {
 			if err := <-answered; err != nil {
-				t.Error(err)
+				t.Errorf("a request failed with %v, want each to report 3 voters", err)
 			}
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/memnet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
 
@@ -27,13 +28,14 @@ func TestNoQuorumIsReportedQuickly(t *testing.T) {
 			}
 		}
 		time.Sleep(10 * time.Second)
+
+		// A limit of 0 is the client's default.
 		for _, limit := range []time.Duration{0, 5 * time.Second} {
 			cred := f.Credential
 			cred.Addresses = []string{f.Address(leader)}
 			c, err := client.Open(t.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Timeout: limit})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
+
 			for what, ask := range map[string]func(context.Context) error{
 				"a read":    func(ctx context.Context) error { return c.Call(ctx, "DescribeNodes", nil, nil) },
 				"a command": func(context.Context) error { _, err := f.TrySend(c); return err },
@@ -41,22 +43,29 @@ func TestNoQuorumIsReportedQuickly(t *testing.T) {
 				began := time.Now()
 				err := ask(t.Context())
 				took := time.Since(began)
+
 				most := 10 * time.Second
 				if limit > 0 {
 					most = limit
 				}
-				if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "1 of 3 voters") || took > most {
-					t.Errorf("%s with a limit of %s, after %s: %v", what, limit, took, err)
+				if fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "1 of 3 voters") {
+					t.Errorf("%s with a limit of %s returned %v, want no quorum with 1 of 3 voters", what, limit, err)
+				}
+				if took > most {
+					t.Errorf("%s with a limit of %s took %s, want at most %s", what, limit, took, most)
 				}
 				t.Logf("%s with a limit of %s: %s", what, limit, took)
 			}
 			c.Close()
 		}
+
 		f.Net.HealAll()
 		f.AwaitLeader()
 	})
 }
 
+// A partition leaves the leader and the operator on the minority side. That side neither reads nor
+// writes, the majority elects a leader, and all states are equal after the partition heals.
 func TestMinorityCommitsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,6 +73,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		defer f.StopAll()
 		leader := f.AwaitLeader()
 		old := f.Nodes[leader].Voter()
+
 		var others []*memnet.Host
 		for name, h := range f.Hosts {
 			if name != leader {
@@ -72,12 +82,13 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		}
 		f.Net.Partition([]*memnet.Host{f.Hosts[leader], f.OperatorHost}, others)
 		time.Sleep(5 * time.Second)
+
 		if _, err := old.Control.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
 			t.Errorf("a read on the minority side: %v, want no quorum", err)
 		}
 		now := f.AwaitLeaderOtherThan(leader)
 		if _, err := f.Nodes[now].Voter().Control.Read(t.Context(), false); err != nil {
-			t.Errorf("a read on the majority side: %v", err)
+			t.Errorf("a read on the majority side: %v, want success", err)
 		}
 		c := f.Client() // reaches only the old leader
 		_, err := f.TrySend(c)
@@ -85,18 +96,19 @@ func TestMinorityCommitsNothing(t *testing.T) {
 			t.Errorf("a command on the minority side: %v, want no quorum", err)
 		}
 		c.Close()
+
 		f.Net.HealAll()
 		time.Sleep(10 * time.Second)
 		var hashes []string
 		for name, n := range f.Nodes {
 			if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
-				t.Errorf("read on %s after the partition healed: %v", name, err)
+				t.Errorf("a read on %s after the partition healed: %v, want success", name, err)
 			}
 			hashes = append(hashes, n.RaftMember().FSM.Hash().String())
 		}
 		for _, h := range hashes[1:] {
 			if h != hashes[0] {
-				t.Errorf("states differ after the partition healed: %v", hashes)
+				t.Errorf("the states have the hashes %v after the partition healed, want them equal", hashes)
 			}
 		}
 	})

@@ -15,6 +15,8 @@ import (
 
 var restoreHint = regexp.MustCompile(`move (\S+) away, and .*fleet backup restore`)
 
+// The only voter loses files that no other host can replace. The agent and doctor both advise a
+// restore, and following that advice brings the fleet back.
 func TestOnlyVoterFollowsRestoreHints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +48,7 @@ func (f *damageFixture) surviveByRestore(names ...string) {
 	}
 	match := restoreHint.FindStringSubmatch(fromAgent)
 	if match == nil || fromAgent != fromDoctor {
-		f.T.Fatalf("%v: the agent advises %q, and doctor %q", names, fromAgent, fromDoctor)
+		f.T.Fatalf("%v: the agent advises %q, and doctor %q; want the same advice to restore a backup", names, fromAgent, fromDoctor)
 	}
 
 	testcheck.NoError(f.T, os.RemoveAll(match[1]))

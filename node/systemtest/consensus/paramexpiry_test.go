@@ -24,7 +24,9 @@ func TestParameterExpiresByTheVotersClocks(t *testing.T) {
 		const name = "/token"
 		due := f.Now().Add(time.Hour)
 		policies, err := json.Marshal(parampolicy.List{{
-			Status: parampolicy.Pending, Type: parampolicy.Expiration, Text: `{"Attributes":{"Timestamp":"` + ssm.ISO(due.UnixNano()) + `"}}`,
+			Status: parampolicy.Pending,
+			Type:   parampolicy.Expiration,
+			Text:   `{"Attributes":{"Timestamp":"` + ssm.ISO(due.UnixNano()) + `"}}`,
 		}})
 		testcheck.NoError(f.T, err)
 		f.Define(definition.Parameter, client.Change{
@@ -45,7 +47,7 @@ func TestParameterExpiresByTheVotersClocks(t *testing.T) {
 			testcheck.Error(f.T, err, fleet.Conflict, "has not expired by its clock")
 		}
 		if !exists() {
-			f.T.Fatal("the parameter was deleted an hour early")
+			f.T.Fatal("the parameter was deleted an hour early, want it kept until the voters' clocks reach its expiry")
 		}
 
 		f.JumpTo(due)

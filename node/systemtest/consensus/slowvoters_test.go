@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"fleet/node"
-	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
@@ -57,7 +56,7 @@ func checkDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) {
 	f := newDistantVoters(t, multiplier, roundTrip)
 	defer f.StopAll()
 	if !keepsLeader(f) {
-		t.Fatal("the first leader lost its leadership")
+		t.Fatal("the first leader lost its leadership, want it to lead for a minute")
 	}
 
 	first := f.Leader()
@@ -66,25 +65,24 @@ func checkDistantVoters(t *testing.T, multiplier int, roundTrip time.Duration) {
 	f.AwaitLeaderOtherThan(first)
 	t.Logf("new leader after %s", time.Since(crashed))
 	if !keepsLeader(f) {
-		t.Fatal("the second leader lost its leadership")
+		t.Fatal("the second leader lost its leadership, want it to lead for a minute")
 	}
 
 	f.Start(first)
 	f.AwaitReady(first)
 	c := f.Client()
 	defer c.Close()
-	if counts := f.CheckInvariants(f.Send(c)); counts[fleet.Success] != 3 {
-		t.Errorf("got %v, want three successes", counts)
-	}
+	checkSuccesses(f, f.Send(c), 3, "after the first leader returned")
 }
 
+// Without a multiplier, a slow link costs the leader its lease. This shows that TestRaftMultiplier can fail.
 func TestDefaultTimingFailsOnASlowLink(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newDistantVoters(t, 1, 1200*time.Millisecond)
 		defer f.StopAll()
 		if keepsLeader(f) {
-			t.Error("the leader survived a round trip that is longer than its lease")
+			t.Error("the leader survived a round trip that is longer than its lease, want it to step down")
 		}
 	})
 }
@@ -116,7 +114,7 @@ func TestLeaderSurvivesAShortStall(t *testing.T) {
 		leader.SetDistance(350 * time.Millisecond)
 		time.AfterFunc(time.Second, func() { leader.SetDistance(time.Millisecond) })
 		if !keepsLeader(f) {
-			t.Error("responses that took 0.7 s caused an election")
+			t.Error("responses that took 0.7 s caused an election, want the leader to stay")
 		}
 	})
 }

@@ -20,30 +20,39 @@ func TestStatesAreCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
+
+		// named returns the voters that warn about n2's state. No voter may blame another.
 		named := func() (by []string) {
 			for _, name := range []string{"n1", "n2", "n3"} {
 				for _, w := range f.Nodes[name].LocalStatus().Warnings {
-					if w.Code == warning.VoterStateDiffers.Code && strings.HasPrefix(w.Message, "the state of n2 differs") && w.Remedy != "" {
+					if w.Code != warning.VoterStateDiffers.Code {
+						continue
+					}
+					if strings.HasPrefix(w.Message, "the state of n2 differs") && w.Remedy != "" {
 						by = append(by, name)
-					} else if w.Code == warning.VoterStateDiffers.Code {
-						t.Errorf("%s warns: %s", name, w.Message)
+					} else {
+						t.Errorf("%s warns of %+v, want it to name n2 and a remedy", name, w)
 					}
 				}
 			}
 			return by
 		}
+
 		time.Sleep(5 * time.Minute)
 		if by := named(); by != nil {
-			t.Errorf("%v say that a state differs, and none does", by)
+			t.Errorf("%v say that a state differs, want none in a healthy fleet", by)
 		}
 		if of := f.Nodes["n1"].Voter().Checks.Compared(); of != 3 {
-			t.Errorf("the last comparison was of %d voters, want one of three", of)
+			t.Errorf("the last comparison was of %d voters, want 3", of)
 		}
+
+		// Change a label in n2's state only.
 		txn := f.Nodes["n2"].Voter().Store().Write()
 		row := *txn.Node(f.Nodes["n4"].ID())
 		row.Labels = map[string]string{"role": "db"}
 		txn.PutNode(&row)
 		txn.Commit()
+
 		began := time.Now()
 		for len(named()) < 3 && time.Since(began) < 5*time.Minute {
 			time.Sleep(time.Second)
@@ -54,14 +63,15 @@ func TestStatesAreCompared(t *testing.T) {
 			t.Errorf("named by %v after %v, want all within %v", named(), took, crosscheck.MarkEvery+crosscheck.StatesTime)
 		}
 		if f.AwaitLeader() == "n2" {
-			t.Error("a voter whose state differs leads on")
+			t.Error("n2 leads although its state differs, want another leader")
 		}
+
 		f.Crash("n2")
 		f.Start("n2")
 		f.AwaitReady("n2")
 		time.Sleep(2*crosscheck.MarkEvery + crosscheck.StatesTime)
 		if by := named(); by != nil {
-			t.Errorf("%v say that a state differs after a restart", by)
+			t.Errorf("%v say that a state differs after n2 restarted, want none", by)
 		}
 	})
 }
