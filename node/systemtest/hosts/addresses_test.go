@@ -41,40 +41,50 @@ func TestHostsMove(t *testing.T) {
 				f := sim.NewWith(t, 3, 4, sim.Options{DetectAddresses: true})
 				defer f.StopAll()
 				time.Sleep(2 * time.Minute)
+
 				for _, name := range strings.Fields(tc.off) {
 					f.Crash(name)
 				}
 				for i, name := range strings.Fields(tc.move) {
 					f.Hosts[name].Move(fmt.Sprintf("10.0.1.%d", i+1))
 				}
+
+				// If every host moved, the operator enters the new addresses on n1.
 				if len(strings.Fields(tc.move)) == len(f.Hosts) {
 					var all []string
 					for name := range f.Hosts {
 						all = append(all, f.Address(name))
 					}
-					o := enrollment.RejoinOptions{DataDir: f.DataDir("n1"), Addresses: all, Now: time.Now, Dial: f.Hosts["n1"].DialContext}
+					o := enrollment.RejoinOptions{
+						DataDir: f.DataDir("n1"), Addresses: all, Now: time.Now, Dial: f.Hosts["n1"].DialContext,
+					}
 					var typed sync.WaitGroup
 					typed.Go(func() {
 						if r, err := enrollment.RejoinHost(t.Context(), o); err != nil || len(r.Answered) != 4 {
-							t.Errorf("rejoin: %+v, %v", r, err)
+							t.Errorf("rejoin returned %+v, %v; want answers from the 4 other hosts that are up", r, err)
 						}
 					})
+
 					// One host responds before the voter has noticed its own move, and then crashes.
 					time.Sleep(time.Second)
 					f.Crash("n5")
 					tc.off += " n5"
 					typed.Wait()
 				}
+
 				if tc.off != "" {
 					time.Sleep(5 * time.Minute)
 					for _, name := range strings.Fields(tc.off) {
 						f.Start(name)
 					}
 				}
+
 				began := time.Now()
-				if tc.off != "" { // it can take over a minute until a voter calls, and a command that misses a host ends after four
-					f.Await(2*time.Minute, "all hosts to find the voters", func() bool {
-						return !slices.ContainsFunc(strings.Fields(tc.off), func(name string) bool { return !f.Nodes[name].LocalStatus().QuorumReachable })
+				if tc.off != "" {
+					// It can take over a minute until a voter calls, and a command that misses a host ends after four.
+					stillLost := func(name string) bool { return !f.Nodes[name].LocalStatus().QuorumReachable }
+					f.Await(2*time.Minute, "all hosts find the voters", func() bool {
+						return !slices.ContainsFunc(strings.Fields(tc.off), stillLost)
 					})
 				}
 				awaitAllReachable(f, began.Add(2*time.Minute))
@@ -92,9 +102,11 @@ func TestMovedVoterStartsAtItsNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.NewWith(t, 1, 0, sim.Options{DetectAddresses: true})
 		defer f.StopAll()
+
 		f.Crash("n1")
 		f.Hosts["n1"].Move("10.0.1.1")
 		f.Start("n1")
+
 		if got, want := f.Nodes["n1"].LocalStatus().Address, f.Address("n1"); got != want {
 			t.Errorf("the voter started at %s, want %s", got, want)
 		}
@@ -129,12 +141,12 @@ func TestFalseAddresses(t *testing.T) {
 		f.Hosts["n2"].Move("10.0.1.2")
 		awaitAllReachable(f, within())
 		for name := range f.Hosts {
-			if _, _, err := enrollment.Visit(t.Context(), enrollment.VisitOptions{
-				Address: f.Address(name), Root: f.Nodes["n1"].Self.Info().Root(), Record: old, Now: time.Now, Dial: f.OperatorHost.DialContext,
-			}); err != nil {
-				t.Fatal(err)
-			}
-			f.Await(time.Minute, name+" to know where n2 is", func() bool {
+			_, _, err := enrollment.Visit(t.Context(), enrollment.VisitOptions{
+				Address: f.Address(name), Root: f.Nodes["n1"].Self.Info().Root(), Record: old,
+				Now: time.Now, Dial: f.OperatorHost.DialContext,
+			})
+			testcheck.NoError(t, err)
+			f.Await(time.Minute, name+" knows where n2 is", func() bool {
 				return slices.Contains(f.Nodes[name].AddressBook.Of(f.Nodes["n2"].ID()), f.Address("n2"))
 			})
 		}
@@ -162,13 +174,16 @@ func TestRecoveredElsewhere(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			f.Crash(name)
 		}
+
 		f.Hosts["n1"].Move("10.0.1.1")
-		if _, err := f.TryRecover("n1", false); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.TryRecover("n1", false)
+		testcheck.NoError(t, err)
 		f.Start("n1")
+
 		n := f.Nodes["n1"]
-		f.Await(time.Minute, "the new address in the registry", func() bool { return n.FleetView.RegisteredAddress(n.ID()) == f.Address("n1") })
+		f.Await(time.Minute, "the registry has the new address", func() bool {
+			return n.FleetView.RegisteredAddress(n.ID()) == f.Address("n1")
+		})
 	})
 }
 
@@ -176,14 +191,17 @@ func TestRecoveredElsewhere(t *testing.T) {
 func awaitAllReachable(f *sim.Fleet, until time.Time) {
 	f.T.Helper()
 	for {
-		counts := map[fleet.InvocationState]int{}
 		var voters []string
 		for name := range f.Hosts {
 			if n := f.Nodes[name]; n.FleetView.Role() == fleet.RoleNameVoter {
 				voters = append(voters, f.Address(name))
 			}
 		}
-		c, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: time.Now, Addresses: voters})
+
+		counts := map[fleet.InvocationState]int{}
+		c, err := client.Open(f.T.Context(), f.Credential, client.Options{
+			Dial: f.OperatorHost.DialContext, Now: time.Now, Addresses: voters,
+		})
 		if err == nil {
 			var id fleet.CommandID
 			if id, err = f.TrySend(c); err == nil {
@@ -191,11 +209,12 @@ func awaitAllReachable(f *sim.Fleet, until time.Time) {
 			}
 			c.Close()
 		}
+
 		if counts[fleet.Success] == len(f.Hosts) {
 			return
 		}
 		if time.Now().After(until) {
-			f.T.Fatalf("not every host runs commands: %v %v", counts, err)
+			f.T.Fatalf("the last command ended with %v and the error %v, want %d successes", counts, err, len(f.Hosts))
 		}
 		time.Sleep(time.Second)
 	}
@@ -209,10 +228,11 @@ func awaitAddresses(f *sim.Fleet, until time.Time) {
 		for _, voter := range []string{"n1", "n2", "n3"} {
 			for name, n := range f.Nodes {
 				if at := f.Nodes[voter].FleetView.RegisteredAddress(n.ID()); at != f.Address(name) {
-					wrong = append(wrong, fmt.Sprintf("%s has %s at %s", voter, name, at))
+					wrong = append(wrong, fmt.Sprintf("%s has %s at %s, want %s", voter, name, at, f.Address(name)))
 				}
 			}
 		}
+
 		if wrong == nil {
 			return
 		}

@@ -41,11 +41,10 @@ func clientAfter(f *sim.Fleet, off time.Duration) (*client.Client, func() time.T
 		f.AwaitReady(name)
 	}
 	f.AwaitLeader()
+
 	now := func() time.Time { return time.Now().Add(off) }
 	c, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Now: now})
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	return c, now
 }
 
@@ -59,55 +58,59 @@ func TestQuorumRenew(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
 		use400DayCertificates(f, "n1", "n2", "n3")
-		c, now := clientAfter(f, 350*24*time.Hour)
+		c, now := clientAfter(f, 350*sim.Day)
 		defer c.Close()
+
+		// warned returns the hosts whose certificates the status warns about.
 		warned := func() (names []string) {
 			var s fleet.GetStatusResult
 			f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 			for _, w := range s.Warnings {
 				if w.Code == "QuorumCertificateExpiring" {
-					names = append(names, strings.Fields(w.Message)[4])
+					names = append(names, strings.Fields(w.Message)[4]) // the fifth word is the host
 				}
 			}
 			slices.Sort(names)
 			return names
 		}
 		if names := warned(); !slices.Equal(names, []string{"n1", "n2", "n3"}) {
-			t.Errorf("status warns of the certificates of %v", names)
+			t.Errorf("the status warns of the certificates of %v, want those of all three voters", names)
 		}
+
 		var candidates [][]byte
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, f.Candidate(c, name, false))
 		}
 		plan, err := voterplan.PlanRenewal(f.Trust(c), candidates, f.AgentKey)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		file, root := f.RootKey()
 		req, err := plan.Sign(root, file, now())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		if req.Trust != nil {
-			t.Error("a renewal signs a trust.json")
+			t.Error("the renewal signs a new trust.json, want only certificates")
 		}
 		f.ChangeQuorum(c, req)
+
 		if names := warned(); len(names) > 0 {
-			t.Errorf("after the renewal status warns of %v", names)
+			t.Errorf("after the renewal, the status warns of the certificates of %v, want none", names)
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
 			if left := f.Nodes[name].Self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 49*365*sim.Day {
-				t.Errorf("the certificate of %s lasts another %s", name, left)
+				t.Errorf("the certificate of %s lasts another %s, want at least 49 years", name, left)
 			}
 			f.Crash(name)
 			f.Start(name) // reload the certificates from disk
 		}
+
 		f.AwaitLeader()
 		var q fleet.DescribeQuorumResult
 		f.CallWith(c, "DescribeQuorum", fleet.DescribeQuorumRequest{}, &q)
+		if len(q.Members) != 3 {
+			t.Errorf("the quorum has the members %+v, want 3", q.Members)
+		}
 		for _, m := range q.Members {
 			if m.Role != fleet.RoleNameVoter {
-				t.Errorf("%s is %s", m.Name, m.Role)
+				t.Errorf("%s is %s after its restart, want a voter", m.Name, m.Role)
 			}
 		}
 	})
@@ -122,34 +125,36 @@ func TestCARotate(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		old := f.Nodes["n4"].Credentials.IssuedBy()
+
 		var candidates [][]byte
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, f.Candidate(c, name, true))
 		}
 		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanRotation(f.Trust(c), candidates, f.AgentKey, time.Now())))
+
+		// trust.json has three new keys, and three old ones that have an end.
 		trust := f.Trust(c)
 		current := map[fleet.PublicKey]bool{}
 		for _, i := range trust.Issuers {
 			current[i.Key] = i.Until == 0
 		}
 		if len(current) != 6 || current[old] {
-			t.Errorf("issuing keys after the rotation: %+v", trust.Issuers)
+			t.Errorf("the issuing keys are %+v, want 6, with an end for the one that issued n4's certificate", trust.Issuers)
 		}
 		f.Await(time.Minute, "the voters issue with their new keys", func() bool {
 			return !slices.ContainsFunc([]string{"n1", "n2", "n3"}, func(name string) bool {
 				return !current[f.Nodes[name].RaftMember().Issuer().Key.Public()]
 			})
 		})
-		id := f.Send(c)
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
-			t.Errorf("right after the rotation: %v", counts)
-		}
+
+		checkSuccesses(f, f.Send(c), 4, "right after the rotation")
 		if f.Nodes["n4"].Credentials.IssuedBy() != old {
 			t.Error("n4 renewed immediately; renewals must be spread over time")
 		}
 		c.Close()
 
-		c, now := clientAfter(f, 5*24*time.Hour)
+		// Five days later, every host is due. After another three, the old keys have expired.
+		c, now := clientAfter(f, 5*sim.Day)
 		defer c.Close()
 		f.Await(2*time.Hour, "every host has a certificate by a new key", func() bool {
 			for name := range f.Hosts {
@@ -159,12 +164,14 @@ func TestCARotate(t *testing.T) {
 			}
 			return true
 		})
-		if f.Trust(c).Issuer(old, now().Add(3*24*time.Hour)) {
-			t.Error("the old key is still trusted after a week")
+		if f.Trust(c).Issuer(old, now().Add(3*sim.Day)) {
+			t.Error("the old key is still trusted after eight days, want it to end after a week")
 		}
 	})
 }
 
+// A host renews its certificate at once if the issuing key is not trusted, and never because of a key
+// that is in use. After a key is retired, hosts renew at different times, well before it ends.
 func TestIssuerDue(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
@@ -172,13 +179,16 @@ func TestIssuerDue(t *testing.T) {
 	trust := func(until int64) *identity.Trust {
 		return &identity.Trust{Issuers: []identity.TrustIssuer{{Key: issuer, Until: until}}}
 	}
-	end := now.Add(voterplan.IssuerOverlap)
+
 	if hostcert.IssuerDue("mi-1", trust(0), issuer, now) {
-		t.Error("due under a key that is in use")
+		t.Error("renewal is due under a key that is in use, want it not due")
 	}
 	if !hostcert.IssuerDue("mi-1", &identity.Trust{}, issuer, now) {
-		t.Error("renewal is not due although the issuing key is no longer trusted")
+		t.Error("renewal is not due although the issuing key is no longer trusted, want it due")
 	}
+
+	// Find the hours at which the first and the last of 200 hosts become due.
+	end := now.Add(voterplan.IssuerOverlap)
 	var first, last time.Duration
 	for n := range 200 {
 		id := fleet.NodeIDOf(identity.KeyFromSeed([32]byte{2, byte(n)}).Public())
@@ -191,8 +201,8 @@ func TestIssuerDue(t *testing.T) {
 		}
 		last = max(last, at)
 	}
-	if first < 24*time.Hour || last > 4*24*time.Hour+time.Hour || last-first < 48*time.Hour {
-		t.Errorf("hosts renew from %s to %s after the key was retired", first, last)
+	if first < sim.Day || last > 4*sim.Day+time.Hour || last-first < 2*sim.Day {
+		t.Errorf("hosts renew from %s to %s after the key was retired, want a spread of at least 48h between 24h and 97h", first, last)
 	}
 }
 
@@ -208,19 +218,17 @@ func TestRevocation(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
+
+		// The operator eve connects from a machine of her own, so that her connections can be counted.
 		key, err := identity.GenerateKey()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		public := key.Public()
 		f.CallWith(c, "CreateOperator", fleet.CreateOperatorRequest{Name: "eve", PublicKey: public[:], May: []string{"SendCommand"}}, nil)
 		cred := f.Credential
 		cred.Operator, cred.Key = "eve", key
 		far := f.Net.Host("10.0.7.7")
 		eve, err := client.Open(t.Context(), cred, client.Options{Dial: far.DialContext})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		defer eve.Close()
 
 		// n1 issued every host's certificate, so it is the worst case.
@@ -235,6 +243,8 @@ func TestRevocation(t *testing.T) {
 		th.call(t, "calls of the quorum to a host", fleet.RoleQuorum, f.Address("n4"), rpc.Agent(to["n4"]))
 		th.call(t, "calls of a host to a voter", fleet.RoleAgent, f.Address("n3"), rpc.QuorumHost(to["n3"]))
 		th.call(t, "calls of a host to a host", fleet.RoleAgent, f.Address("n4"), rpc.Agent(to["n4"]))
+
+		// eve watches a command that outlasts the test.
 		f.SetRunTime(time.Hour)
 		id := f.Send(eve)
 		watching, stop := context.WithCancel(t.Context())
@@ -253,38 +263,41 @@ func TestRevocation(t *testing.T) {
 			}
 			return n
 		}
+
 		time.Sleep(10 * time.Second)
 		for what, conn := range th.held {
 			select {
 			case <-conn.Done():
-				t.Errorf("test setup: %s closed before the revocation", what)
+				t.Errorf("test setup: %s closed before the revocation, want it open", what)
 			default:
 			}
 		}
 		if connected() == 0 {
-			t.Error("test setup: the operator's watch has no connection")
+			t.Error("test setup: the operator's watch has no connection, want one")
 		}
 
 		f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n5", true))
 		f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(f.ID("n1"))}, nil)
 		f.CallWith(c, "DeleteOperator", fleet.DeleteOperatorRequest{Name: "eve"}, nil)
 		revoked := time.Now()
+
 		worst := time.Duration(0)
 		for what, conn := range th.held {
 			select {
 			case <-conn.Done():
 				worst = max(worst, time.Since(revoked))
 			case <-time.After(30*time.Second - time.Since(revoked)):
-				t.Errorf("%s is open 30 seconds after it was revoked", what)
+				t.Errorf("%s is open 30 seconds after the revocation, want it closed", what)
 			}
 		}
 		f.Await(30*time.Second-time.Since(revoked), "the dismissed operator has no connection", func() bool { return connected() == 0 })
 		worst = max(worst, time.Since(revoked))
 		stop()
 		if err := <-watched; err == nil {
-			t.Error("the watch of a revoked operator ended without an error")
+			t.Error("the watch of a revoked operator ended normally, want an error")
 		}
 		t.Logf("all connections closed %s after the last revocation", worst)
+
 		// New connections must fail.
 		for _, try := range []struct {
 			as   fleet.Role
@@ -295,12 +308,15 @@ func TestRevocation(t *testing.T) {
 			{fleet.RoleAgent, "n3", fleet.RoleQuorum}, {fleet.RoleAgent, "n4", fleet.RoleAgent},
 		} {
 			if err := th.ask(try.as, f.Address(try.name), rpc.Target{Node: to[try.name], Role: try.role}); err == nil {
-				t.Errorf("a call as %s to the %s identity of %s was not rejected", try.as, try.role, try.name)
+				t.Errorf("a call as %s to the %s identity of %s was answered, want it rejected", try.as, try.role, try.name)
 			}
 		}
-		if _, err := client.Open(t.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Timeout: 10 * time.Second}); err == nil {
-			t.Error("the revoked operator can still connect")
+		_, err = client.Open(t.Context(), cred, client.Options{Dial: f.OperatorHost.DialContext, Timeout: 10 * time.Second})
+		if err == nil {
+			t.Error("the revoked operator can still connect, want an error")
 		}
+
+		// The remaining hosts replace the certificates that n1 issued, and run commands.
 		delete(f.Hosts, "n1")
 		f.Await(2*time.Minute, "every host has a certificate that counts", func() bool {
 			for name := range f.Hosts {
@@ -311,12 +327,7 @@ func TestRevocation(t *testing.T) {
 			return true
 		})
 		f.SetRunTime(sim.RunTime)
-		if id, err = f.TrySend(c); err != nil {
-			t.Fatal(err)
-		}
-		if counts := f.CheckInvariants(id); counts[fleet.Success] != 4 {
-			t.Errorf("the fleet without the stolen voter: %v", counts)
-		}
+		checkSuccesses(f, f.Send(c), 4, "without the stolen voter")
 	})
 }
 
@@ -329,44 +340,36 @@ type impersonator struct {
 func newImpersonator(f *sim.Fleet, name string) *impersonator {
 	f.T.Helper()
 	dir, info, err := enrollment.OpenDir(f.DataDir(name))
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	certs := map[string]tls.Certificate{}
 	for _, id := range []string{enrollment.Agent, enrollment.Quorum} {
 		loaded, err := dir.LoadIdentity(id)
-		if err != nil {
-			f.T.Fatal(err)
-		}
+		testcheck.NoError(f.T, err)
 		certs[id] = loaded.TLS()
 	}
+
 	h := f.Net.Host("10.0.6.6")
 	l, err := h.Listen("tcp", sim.Port)
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	p, err := h.ListenPacket(sim.Port)
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	tr, err := transport.New(transport.Config{
 		Fleet: info.Fleet, Listener: l, Packet: p, Dial: h.DialContext, Logger: slog.New(slog.DiscardHandler),
 		Agent:  func() *tls.Certificate { c := certs[enrollment.Agent]; return &c },
 		Quorum: func() *tls.Certificate { c := certs[enrollment.Quorum]; return &c },
 	})
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	f.T.Cleanup(func() { _ = tr.Close() }) // the error is irrelevant during cleanup
 	return &impersonator{transport: tr, held: map[string]*transport.Conn{}}
 }
 
 // hold opens a connection and keeps it.
-func (th *impersonator) hold(t *testing.T, what string, p transport.Proto, as fleet.Role, addr string, role fleet.Role, node fleet.NodeID) {
+func (th *impersonator) hold(t *testing.T, what string, p transport.Proto, as fleet.Role,
+	addr string, role fleet.Role, node fleet.NodeID) {
 	t.Helper()
 	conn, err := th.transport.DialPeer(t.Context(), p, as, addr, role, node)
 	if err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("opening %s returned %v, want a connection", what, err)
 	}
 	go func() {
 		_, _ = io.Copy(io.Discard, conn) // until the other side ends it
@@ -385,8 +388,10 @@ func (th *impersonator) call(t *testing.T, what string, as fleet.Role, addr stri
 		return conn, err
 	})
 	t.Cleanup(func() { _ = c.Close() })
-	if _, err := rpc.MethodTrust.Call(t.Context(), c, to, &rpc.TrustRequest{Trust: []byte("{}")}); fleet.KindOf(err) != fleet.Invalid &&
-		fleet.KindOf(err) != fleet.Unauthenticated {
+
+	// The trust.json is invalid, so an answer is one of two errors.
+	_, err := rpc.MethodTrust.Call(t.Context(), c, to, &rpc.TrustRequest{Trust: []byte("{}")})
+	if kind := fleet.KindOf(err); kind != fleet.Invalid && kind != fleet.Unauthenticated {
 		t.Fatalf("%s: %v; want that it is answered", what, err)
 	}
 	th.held[what] = conn
@@ -426,34 +431,32 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 		}
 		later := func() time.Time { return time.Now().Add(off) }
 
-		r, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: f.DataDir("n3"), Now: later, Dial: f.Hosts["n3"].DialContext})
+		// n3 is renewed while it is stopped, and n2 renews by itself when it starts.
+		o := enrollment.RejoinOptions{DataDir: f.DataDir("n3"), Now: later, Dial: f.Hosts["n3"].DialContext}
+		r, err := enrollment.RejoinHost(t.Context(), o)
 		if err != nil || r.Node != ids["n3"] || r.NodeName != "n3" {
-			t.Fatalf("rejoin: %+v, %v", r, err)
+			t.Fatalf("rejoin returned %+v, %v; want n3 with the ID %s", r, err, ids["n3"])
 		}
 		for _, name := range []string{"n2", "n3"} {
 			f.Start(name)
 			f.AwaitReady(name)
 			if id := f.Nodes[name].ID(); id != ids[name] {
-				t.Errorf("%s is %s now, it was %s", name, id, ids[name])
+				t.Errorf("%s has the ID %s, want still %s", name, id, ids[name])
 			}
 			leaf := f.Nodes[name].Self.AgentCert().Leaf
-			if left := leaf.NotAfter.Sub(later()); left < 29*24*time.Hour {
-				t.Errorf("%s has a certificate for another %s", name, left)
+			if left := leaf.NotAfter.Sub(later()); left < 29*sim.Day {
+				t.Errorf("the certificate of %s lasts another %s, want at least 29 days", name, left)
 			}
 		}
-		// Try a host that never enrolled, and one that uses another host's key.
+
+		// A key that never enrolled cannot rejoin, even with the data directory of a host.
 		f.Crash("n3")
 		stranger, err := identity.GenerateKey()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		dir, info, err := enrollment.OpenDir(f.DataDir("n3"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, _, err = (&enrollment.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: f.Hosts["n3"].DialContext}).Ask(t.Context(), []string{f.Address("n1")})
-		if fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error(), "is not enrolled in this fleet") {
-			t.Errorf("rejoin of an unknown host: %v", err)
-		}
+		testcheck.NoError(t, err)
+		rejoiner := &enrollment.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: f.Hosts["n3"].DialContext}
+		_, _, err = rejoiner.Ask(t.Context(), []string{f.Address("n1")})
+		testcheck.Error(t, err, fleet.NotFound, "is not enrolled in this fleet")
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -41,16 +40,19 @@ func wantRunOn(f *sim.Fleet, name, idle string) {
 	time.Sleep(15 * time.Second)
 	_, runs := f.LastRun(id, name)
 	if _, stolen := f.LastRun(id, idle); runs != 1 || stolen != 0 {
-		f.T.Errorf("the command ran %d times on %s, and %d times on %s", runs, name, stolen, idle)
+		f.T.Errorf("the command ran %d times on %s and %d times on %s, want 1 and 0", runs, name, stolen, idle)
 	}
 }
 
+// A copy of a host's disk starts on another machine. However the two meet, the copy stops with an
+// error, and the original runs the commands.
 func TestCopyYields(t *testing.T) {
 	t.Parallel()
 	stopped := func(f *sim.Fleet) error {
 		time.Sleep(20 * time.Second)
 		return f.Nodes["copy"].Err()
 	}
+
 	for name, c := range map[string]struct {
 		original string
 		record   func(*enrollment.Machine)
@@ -86,6 +88,7 @@ func TestCopyYields(t *testing.T) {
 				f := sim.New(t, 1, 1)
 				defer f.StopAll()
 				cloneHost(f, c.original, c.record)
+
 				if c.start == nil {
 					c.start = func(f *sim.Fleet, _ string) error { return f.TryStart("copy") }
 				}
@@ -96,6 +99,7 @@ func TestCopyYields(t *testing.T) {
 	}
 }
 
+// A copy can take over a host's identity, but only on request, and only while the original is down.
 func TestCopyReplacesTheOriginal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,11 +107,14 @@ func TestCopyReplacesTheOriginal(t *testing.T) {
 		defer f.StopAll()
 		cloneHost(f, "n2", sim.MovedToAnotherMachine)
 		testcheck.Error(t, f.TryStart("copy"), fleet.Conflict, "is a copy of n2")
+
 		o := enrollment.RejoinOptions{DataDir: f.DataDir("copy"), Now: time.Now, Dial: f.Hosts["copy"].DialContext}
 		_, err := enrollment.TakeOver(t.Context(), o)
 		testcheck.Error(t, err, fleet.Conflict, "still running")
+
 		f.Crash("n2")
 		testcheck.Error(t, f.TryStart("copy"), fleet.Conflict, "is a copy of n2") // the original may only be rebooting
+
 		_, err = enrollment.TakeOver(t.Context(), o)
 		testcheck.NoError(t, err)
 		f.Start("copy")
@@ -123,20 +130,25 @@ func TestAllMachinesChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
+
+		// Each host has noticed a new machine, and its provisional time ends in two minutes.
 		for name := range f.Hosts {
 			f.Crash(name)
-			record := fmt.Sprintf(`{"version":1,"address":%q,"original":%[1]q,"changed":%d}`, f.Address(name), time.Now().Add(2*time.Minute-enrollment.ProvisionalTime).Unix())
+			changed := time.Now().Add(2*time.Minute - enrollment.ProvisionalTime)
+			record := fmt.Sprintf(`{"version":1,"address":%q,"original":%[1]q,"changed":%d}`, f.Address(name), changed.Unix())
 			testcheck.NoError(t, os.WriteFile(f.DataDir(name+"/"+enrollment.MachineFile), []byte(record), 0o600))
 		}
 		for name := range f.Hosts {
 			f.Start(name)
 		}
+
+		// Commands run during that time. Every host warns until it has ended, and none stops.
 		time.Sleep(30 * time.Second)
 		wantRunOn(f, "n4", "copy")
 		for _, want := range []int{1, 0} {
 			for name, n := range f.Nodes {
 				if got := n.CloneGuard.Warnings(); len(got) != want || n.Err() != nil {
-					t.Errorf("%s: warnings %v, error %v", name, got, n.Err())
+					t.Errorf("%s has the warnings %v and the error %v, want %d warnings and no error", name, got, n.Err(), want)
 				}
 			}
 			time.Sleep(time.Duration(want) * 90 * time.Second)
@@ -154,7 +166,7 @@ func TestClonedIdentity(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
-		status := func() (found []fleet.Warning) {
+		cloneWarnings := func() (found []fleet.Warning) {
 			var s fleet.GetStatusResult
 			f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &s)
 			for _, w := range s.Warnings {
@@ -164,40 +176,48 @@ func TestClonedIdentity(t *testing.T) {
 			}
 			return found
 		}
-		if ws := status(); len(ws) > 0 {
-			t.Fatalf("one host: %+v", ws)
+		if ws := cloneWarnings(); len(ws) > 0 {
+			t.Fatalf("without a copy, the status warns of %+v, want nothing", ws)
 		}
+
+		// The copy's machine record already has its new address, so it sees no change.
 		cloneHost(f, "n2", func(m *enrollment.Machine) { m.Address = "10.0.0.77:7790" })
 		f.Start("copy")
 		time.Sleep(time.Minute)
-		ws := status()
-		if len(ws) != 1 || !strings.Contains(ws[0].Message, "10.0.0.2 and 10.0.0.77") || !strings.Contains(ws[0].Message, string(f.Nodes["n2"].ID())) {
-			t.Fatalf("after a minute: %+v", ws)
+
+		ws, original := cloneWarnings(), string(f.Nodes["n2"].ID())
+		if len(ws) != 1 || !strings.Contains(ws[0].Message, "10.0.0.2 and 10.0.0.77") || !strings.Contains(ws[0].Message, original) {
+			t.Fatalf("after a minute, the status warns of %+v, want one warning with %s and both addresses", ws, original)
 		}
 		for _, name := range []string{"n2", "copy"} {
-			if !slices.ContainsFunc(f.Nodes[name].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Cloned.Code }) {
-				t.Errorf("%s does not warn", name)
+			if ws := f.Nodes[name].LocalStatus().Warnings; !includesCode(ws, warning.Cloned.Code) {
+				t.Errorf("%s warns of %+v, want %s", name, ws, warning.Cloned.Code)
 			}
 		}
+
 		id := f.Send(c)
 		if _, states := f.AwaitCommand(id); states["n2"] != fleet.DeliveryTimedOut || states["n1"] != fleet.Success {
 			t.Errorf("states %v; want that only n1 got it", states)
 		}
 		early := f.TimesRun(id, "n2") + f.TimesRun(id, "copy")
 		if early != 0 {
-			t.Errorf("the command ran %d times on hosts that share an identity", early)
+			t.Errorf("the command ran %d times on hosts that share an identity, want 0", early)
 		}
+
+		// Once the copy is gone, the original is an ordinary host again.
 		f.Crash("copy")
 		delete(f.Hosts, "copy")
 		time.Sleep(2 * time.Minute)
 		id = f.Send(c)
 		f.AwaitCommand(id)
-		runs := f.TimesRun(id, "n2")
-		if ws := status(); runs != 1 || len(ws) > 0 {
-			t.Errorf("when the copy is gone: %d runs, %+v", runs, ws)
+		if runs := f.TimesRun(id, "n2"); runs != 1 {
+			t.Errorf("the command ran %d times on n2, want 1", runs)
+		}
+		if ws := cloneWarnings(); len(ws) > 0 {
+			t.Errorf("the status still warns of %+v, want nothing", ws)
 		}
 		if at := f.Nodes["n1"].FleetView.RegisteredAddress(f.Nodes["n2"].ID()); !strings.HasPrefix(at, "10.0.0.2:") {
-			t.Errorf("when the copy is gone, the host is listed at %s", at)
+			t.Errorf("the host is listed at %s, want 10.0.0.2", at)
 		}
 	})
 }

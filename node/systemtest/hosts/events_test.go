@@ -15,6 +15,8 @@ import (
 	"fleet/node/sim"
 )
 
+// Hosts and voters go off and return. Each loss and each return is reported exactly once, whoever
+// leads, and a short absence is not reported.
 func TestLostHostsAndWarnings(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -23,6 +25,8 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		defer f.StopAll()
 		time.Sleep(20 * time.Second)
 		f.AdvanceClocks(11 * time.Minute) // the hosts are no longer new
+
+		// expect waits, and checks the events since its last call. want must be sorted.
 		now := f.Clock(sim.Operator)
 		since := now()
 		expect := func(wait time.Duration, want ...string) (events []fleet.Event) {
@@ -36,7 +40,8 @@ func TestLostHostsAndWarnings(t *testing.T) {
 				}
 				got = append(got, strings.Join(strings.Fields(e.Text("status")+" "+e.Text("code")+" "+e.Text("host-name")), " "))
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Fatalf("events %q, want %q", got, want)
 			}
 			since = now()
@@ -59,13 +64,13 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		}
 		expect(2 * time.Minute)
 		if seq := f.Nodes[f.Leader()].Voter().Store().Audit().Seq; seq != applied {
-			t.Errorf("the trail grew from %d to %d lines", applied, seq)
+			t.Errorf("the trail has %d lines, want still %d", seq, applied)
 		}
 
 		f.Crash("n4")
 		f.Crash("n5")
 		if lost := expect(2*time.Minute, "Lost n4", "Lost n5"); lost[0].Time != lost[1].Time || !lost[0].Failure() {
-			t.Errorf("not one batch of failures: %+v", lost)
+			t.Errorf("got the events %+v, want failures with the same time", lost)
 		}
 		f.Start("n4")
 		expect(time.Minute+time.Second, "Back n4")
@@ -76,7 +81,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 		f.Crash(old)
 		for _, e := range expect(3*time.Minute, "Lost "+old, "Raised NoSpareVoter", "Raised VoterUnreachable "+old) {
 			if e.Failure() != (e.Text("status") == "Lost") {
-				t.Errorf("failure is %t for %q", e.Failure(), e.Summary())
+				t.Errorf("Failure is %t for %q, want it only for a lost host", e.Failure(), e.Summary())
 			}
 		}
 		f.Start(old)
@@ -84,6 +89,8 @@ func TestLostHostsAndWarnings(t *testing.T) {
 	})
 }
 
+// The voter that serves a watch crashes, and then the next one is isolated. The watch moves on by
+// itself, and reports every event exactly once.
 func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -95,20 +102,25 @@ func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 		watcher, sender := f.Client(), f.Client()
 		defer watcher.Close()
 		defer sender.Close()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var got, want []string
 		var watching sync.WaitGroup
 		watching.Go(func() {
-			if err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true}, func(batch *client.EventBatch) error {
+			err := watcher.Events(ctx, fleet.ListEventsRequest{Follow: true}, func(batch *client.EventBatch) error {
 				for _, e := range batch.Events {
 					got = append(got, e.ID)
 				}
 				return nil
-			}); ctx.Err() == nil {
-				t.Errorf("the watch ended: %v", err)
+			})
+			if ctx.Err() == nil {
+				t.Errorf("the watch ended with %v, want it to run until it is canceled", err)
 			}
 		})
 		time.Sleep(time.Second)
+
+		// A command causes events during each fault.
+		disturbed := 0
 		for _, fault := range sim.LeaderFaults()[:2] {
 			for name, n := range f.Running() {
 				if n.ID() == watcher.Node() {
@@ -117,19 +129,29 @@ func TestWatchContinuesOnAnotherVoter(t *testing.T) {
 					time.Sleep(40 * time.Second)
 					mend()
 					f.AwaitCommand(id)
+					disturbed++
 					break
 				}
 			}
 		}
+		if disturbed != 2 {
+			t.Errorf("test setup: the watcher's voter was disturbed %d times, want 2", disturbed)
+		}
+
 		time.Sleep(time.Minute)
 		cancel()
 		watching.Wait()
+
 		for _, e := range f.Events(fleet.ListEventsRequest{Since: since}) {
 			want = append(want, e.ID)
 		}
 		slices.Sort(got)
-		if slices.Sort(want); len(want) < 10 || !slices.Equal(got, want) {
-			t.Errorf("watched %q, listed %q", got, want)
+		slices.Sort(want)
+		if len(want) < 10 {
+			t.Errorf("test setup: the fleet lists %d events, want at least 10", len(want))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the watch reported %q, want the listed events %q", got, want)
 		}
 	})
 }

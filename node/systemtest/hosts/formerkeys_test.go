@@ -49,14 +49,18 @@ func TestFormerQuorumKeyOfAnEligibleHost(t *testing.T) {
 
 				f.Await(time.Minute, "n2 knows that it was added", f.Nodes["n2"].RaftMember().AddedToRaft)
 				f.ChangeQuorum(c, &fleet.ChangeQuorumRequest{Remove: []fleet.NodeID{f.ID("n2")}})
-				f.Await(time.Minute, "n2 has deleted its key", func() bool { return f.Nodes["n2"].LocalStatus().Role == fleet.RoleNameAgent })
+				f.Await(time.Minute, "n2 has deleted its key", func() bool {
+					return f.Nodes["n2"].LocalStatus().Role == fleet.RoleNameAgent
+				})
 				makeEligible(f, c, "n2")
 
 				if levelAtFirst < entry.MaxLevel {
 					f.Crash("n1")
 					delete(f.Levels, "n1")
 					f.Start("n1")
-					f.Await(time.Minute, "the level rises", func() bool { return f.Nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel })
+					f.Await(time.Minute, "the level rises", func() bool {
+						return f.Nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel
+					})
 				}
 
 				if err := callVoter(); err == nil {

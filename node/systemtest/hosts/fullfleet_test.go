@@ -2,7 +2,6 @@ package hosts
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,6 +16,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// A fleet that is nearly full warns. It admits hosts up to the limit and refuses the next one at once,
+// but a host that is already enrolled can still rejoin.
 func TestJoinAFullFleet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -25,18 +26,19 @@ func TestJoinAFullFleet(t *testing.T) {
 		voter, dial := f.Nodes["n1"], f.Hosts["n2"].DialContext
 		store := voter.Voter().Store()
 		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.SizeLevel })
-		warns := func() bool {
-			return slices.ContainsFunc(voter.LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "FleetSize" })
+		if ws := voter.LocalStatus().Warnings; includesCode(ws, "FleetSize") {
+			t.Errorf("a fleet of two warns of %+v, want no FleetSize", ws)
 		}
-		if warns() {
-			t.Error("a fleet of two is reported as nearly full")
-		}
+
+		// The token allows two hosts, so only the fleet's size can refuse the second.
 		code, err := identity.NewCode()
 		testcheck.NoError(t, err)
 		key, root := code.Key().Public(), store.Fleet().Root
 		var made ssm.CreateActivationResult
 		f.CallWith(f.Client(), "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 2, PublicKey: key[:]}, &made)
-		token := identity.JoinToken{Root: fleet.Sum(root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")}}
+		token := identity.JoinToken{
+			Root: fleet.Sum(root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{f.Address("n1")},
+		}
 		join := func(name string) error {
 			_, err := enrollment.Join(t.Context(), enrollment.JoinOptions{
 				DataDir: f.DataDir(name), Token: token, NodeName: name, Advertise: f.Address("n2"), Now: time.Now, Dial: dial,
@@ -45,14 +47,18 @@ func TestJoinAFullFleet(t *testing.T) {
 		}
 		f.Crash("n2")
 
+		// Leave room for one host.
 		txn := store.Write()
 		for i := txn.NodeCount(); i < fleet.MaxHosts-1; i++ {
-			txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)}})
+			txn.PutNode(&fleet.Node{
+				ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("x", i), Key: fleet.PublicKey{byte(i), byte(i >> 8)},
+			})
 		}
 		txn.Commit()
-		if !warns() {
-			t.Error("no warning that the fleet is nearly full")
+		if ws := voter.LocalStatus().Warnings; !includesCode(ws, "FleetSize") {
+			t.Errorf("a nearly full fleet warns of %+v, want FleetSize", ws)
 		}
+
 		testcheck.NoError(t, join("last"))
 		began := time.Now()
 		err = join("extra")
@@ -60,9 +66,10 @@ func TestJoinAFullFleet(t *testing.T) {
 		if took := time.Since(began); took > time.Second || !strings.Contains(fleet.HintOf(err), "fleet node rm") {
 			t.Errorf("refused after %s of virtual time with the hint %q; want no retry, and a remedy", took, fleet.HintOf(err))
 		}
+
 		rejoined, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: f.DataDir("n2"), Dial: dial})
 		if err != nil || !rejoined.Renewed {
-			t.Errorf("rejoin: %+v, %v", rejoined, err)
+			t.Errorf("rejoin returned %+v, %v; want a renewed certificate", rejoined, err)
 		}
 	})
 }

@@ -32,7 +32,7 @@ import (
 
 // forger is an attacker with a stolen gossip key, who can encrypt packets as members do.
 type forger struct {
-	b      *sim.Fleet
+	t      *testing.T
 	socket net.PacketConn
 	key    []byte
 	label  []byte
@@ -41,15 +41,11 @@ type forger struct {
 func newForger(f *sim.Fleet, host *memnet.Host, stolenFrom string) *forger {
 	f.T.Helper()
 	p, err := host.ListenPacket(0)
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	n := f.Nodes[stolenFrom]
 	keys, err := n.Self.Dir().GossipKeys()
-	if err != nil {
-		f.T.Fatal(err)
-	}
-	return &forger{b: f, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.Self.Fleet()) + "/")}
+	testcheck.NoError(f.T, err)
+	return &forger{t: f.T, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.Self.Fleet()) + "/")}
 }
 
 // memberlist's message types and fields.
@@ -75,25 +71,22 @@ type (
 	}
 )
 
+// say sends one memberlist message to a host, encrypted with the stolen key.
 func (f *forger) say(kind byte, message any, to *memnet.Host) {
-	f.b.T.Helper()
+	f.t.Helper()
 	plain := bytes.NewBuffer([]byte{kind})
-	if err := codec.NewEncoder(plain, &codec.MsgpackHandle{}).Encode(message); err != nil {
-		f.b.T.Fatal(err)
-	}
+	testcheck.NoError(f.t, codec.NewEncoder(plain, &codec.MsgpackHandle{}).Encode(message))
+
 	aead, err := chacha20poly1305.NewX(f.key)
-	if err != nil {
-		f.b.T.Fatal(err)
-	}
+	testcheck.NoError(f.t, err)
 	nonce := make([]byte, aead.NonceSize())
-	if _, err := rand.Read(nonce); err != nil {
-		f.b.T.Fatal(err)
-	}
+	_, err = rand.Read(nonce)
+	testcheck.NoError(f.t, err)
 	packet := append([]byte{1}, nonce...)
 	packet = aead.Seal(packet, nonce, plain.Bytes(), f.label)
-	if _, err := f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: sim.Port}); err != nil {
-		f.b.T.Fatal(err)
-	}
+
+	_, err = f.socket.WriteTo(packet, &net.UDPAddr{IP: to.Addr().AsSlice(), Port: sim.Port})
+	testcheck.NoError(f.t, err)
 }
 
 // ringOf returns how many gossip members a node considers alive, and how many it knows.
@@ -130,7 +123,7 @@ func awaitGossip(f *sim.Fleet, within time.Duration) time.Duration {
 				alive, known := ringOf(n)
 				f.T.Logf("%s sees %d alive of %d", name, alive, known)
 			}
-			f.T.Fatalf("gossip has not converged after %s", within)
+			f.T.Fatalf("gossip has not converged after %s, want every host to see %d alive", within, len(f.Nodes))
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -144,27 +137,32 @@ func TestForgedGossip(t *testing.T) {
 	t.Parallel()
 	testcheck.Long(t)
 	synctest.Test(t, func(t *testing.T) {
-		b := sim.New(t, 3, 3)
-		defer b.StopAll()
-		awaitGossip(b, 2*time.Minute)
-		c := b.Client()
+		f := sim.New(t, 3, 3)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
+		c := f.Client()
 		defer c.Close()
 
-		evil := b.Net.Host("10.0.6.6")
-		f := newForger(b, evil, "n6")
+		evil := f.Net.Host("10.0.6.6")
+		thief := newForger(f, evil, "n6")
 		var hosts []*memnet.Host
 		records := map[string][]byte{}
 		var ids []fleet.NodeID
-		for name, h := range b.Hosts {
+		for name, h := range f.Hosts {
 			hosts = append(hosts, h)
-			ids = append(ids, b.Nodes[name].ID())
-			records[string(b.Nodes[name].ID())] = b.Nodes[name].Credentials.Record()
+			ids = append(ids, f.Nodes[name].ID())
+			records[string(f.Nodes[name].ID())] = f.Nodes[name].Credentials.Record()
 		}
+
 		// Use the real issuing key's ID, so that each record costs a signature verification.
 		template := bytes.Clone(records[string(ids[0])])
 		template[len(template)-1] ^= 1
 		const ghosts = 100_000
 		const each = 1000 // messages per second to every host
+
+		// Rotate through the kinds of forgery. Meanwhile, send a command every five seconds, and check the
+		// member lists every second.
+		versions := []uint8{1, 5, 5, 1, 1, 1} // memberlist's protocol versions
 		var commands []fleet.CommandID
 		began, sent := time.Now(), 0
 		for i := 0; sent < ghosts; i++ {
@@ -172,56 +170,61 @@ func TestForgedGossip(t *testing.T) {
 				who := string(ids[(i+j)%len(ids)])
 				switch i % 6 {
 				case 0:
-					f.say(deadMsg, accuse{1<<32 - 1, who, who}, h)
+					thief.say(deadMsg, accuse{1<<32 - 1, who, who}, h)
 				case 1:
-					f.say(deadMsg, accuse{uint32(i), who, string(ids[j])}, h)
+					thief.say(deadMsg, accuse{uint32(i), who, string(ids[j])}, h)
 				case 2:
-					f.say(suspectMsg, accuse{1 << 31, who, string(ids[j])}, h)
+					thief.say(suspectMsg, accuse{1 << 31, who, string(ids[j])}, h)
 				case 3:
-					f.say(aliveMsg, claimAlive{1 << 30, who, evil.Addr().AsSlice(), sim.Port, records[who], []uint8{1, 5, 5, 1, 1, 1}}, h)
+					thief.say(aliveMsg, claimAlive{1 << 30, who, evil.Addr().AsSlice(), sim.Port, records[who], versions}, h)
 				default:
+					// A fake member: the template with another node ID and address.
 					ghost := fmt.Sprintf("mi-%017x", sent)
 					raw := bytes.Clone(template)
 					node, err := hex.DecodeString(ghost[3:] + "0")
-					if err != nil {
-						t.Fatal(err)
-					}
+					testcheck.NoError(t, err)
 					copy(raw[6:], node)
 					addr := h.Addr().As16()
 					copy(raw[15:31], addr[:])
 					sent++
-					f.say(aliveMsg, claimAlive{1, ghost, h.Addr().AsSlice(), sim.Port, raw, []uint8{1, 5, 5, 1, 1, 1}}, h)
+					thief.say(aliveMsg, claimAlive{1, ghost, h.Addr().AsSlice(), sim.Port, raw, versions}, h)
 				}
 			}
+
 			if i%(5*each) == each {
-				id := b.Send(c)
+				id := f.Send(c)
 				commands = append(commands, id)
 			}
 			if i%each == 0 {
-				for name, n := range b.Nodes {
-					if _, known := ringOf(n); known > len(b.Hosts) {
-						t.Errorf("%s knows %d members of %d", name, known, len(b.Hosts))
+				for name, n := range f.Nodes {
+					if _, known := ringOf(n); known > len(f.Hosts) {
+						t.Errorf("%s knows %d members, want at most the %d hosts", name, known, len(f.Hosts))
 					}
 				}
 			}
 			time.Sleep(time.Second / each)
 		}
+
 		flood := time.Since(began)
-		took := awaitGossip(b, time.Minute)
+		took := awaitGossip(f, time.Minute)
 		for _, id := range commands {
-			if counts := b.CheckInvariants(id); counts[fleet.Success] != len(b.Hosts) {
-				t.Errorf("%s during the flood: %v", id, counts)
-			}
+			checkSuccesses(f, id, len(f.Hosts), string(id)+" during the flood")
 		}
-		st := b.Nodes["n1"].Ring().Stats()
-		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v", flood, sent, len(commands), len(b.Hosts), took, st)
-		if len(commands) < 4 || st.PacketsOver == 0 || st.ClaimsRefused == 0 || st.RecordsRefused == 0 {
-			t.Errorf("the flood had no effect: %d commands, %+v", len(commands), st)
+
+		// The flood must have been long enough, and must have reached each of the defenses.
+		st := f.Nodes["n1"].Ring().Stats()
+		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v",
+			flood, sent, len(commands), len(f.Hosts), took, st)
+		if len(commands) < 4 {
+			t.Errorf("%d commands were sent during the flood, want at least 4", len(commands))
+		}
+		if st.PacketsOver == 0 || st.ClaimsRefused == 0 || st.RecordsRefused == 0 {
+			t.Errorf("n1 counted %+v, want some PacketsOver, ClaimsRefused and RecordsRefused", st)
 		}
 	})
 }
 
-// gossipKeysOf are the gossip keys that a host uses.
+// gossipKeysOf returns the gossip keys that a host uses.
 func gossipKeysOf(f *sim.Fleet, name string) [][]byte {
 	f.T.Helper()
 	keys, err := f.Nodes[name].GossipKeys.Load()
@@ -238,29 +241,31 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := sim.New(t, 3, 3)
-		defer b.StopAll()
-		awaitGossip(b, 2*time.Minute)
-		c := b.Client()
+		f := sim.New(t, 3, 3)
+		defer f.StopAll()
+		awaitGossip(f, 2*time.Minute)
+		c := f.Client()
 		defer c.Close()
-		f := newForger(b, b.Net.Host("10.0.6.6"), "n5")
-		gone, was := b.Nodes["n5"].ID(), gossipKeysOf(b, "n1")
-		b.Crash("n6") // offline during the rotation
+		thief := newForger(f, f.Net.Host("10.0.6.6"), "n5")
+		gone, was := f.Nodes["n5"].ID(), gossipKeysOf(f, "n1")
+		f.Crash("n6") // offline during the rotation
 		time.Sleep(2 * time.Minute)
 
-		b.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
+		// n5 is removed, but keeps running.
+		f.CallWith(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(gone)}, nil)
 		began := time.Now()
-		out := b.Nodes["n5"]
-		delete(b.Nodes, "n5")
-		delete(b.Hosts, "n5")
-		awaitGossip(b, 2*time.Minute)
+		out := f.Nodes["n5"]
+		delete(f.Nodes, "n5")
+		delete(f.Hosts, "n5")
+		awaitGossip(f, 2*time.Minute)
+
 		suspected := 0
 		settled := func() bool {
-			for name, n := range b.Nodes {
-				if alive, _ := ringOf(n); alive < len(b.Nodes) {
+			for name, n := range f.Nodes {
+				if alive, _ := ringOf(n); alive < len(f.Nodes) {
 					suspected++
 				}
-				keys := gossipKeysOf(b, name)
+				keys := gossipKeysOf(f, name)
 				if len(keys) != 1 || bytes.Equal(keys[0], was[0]) {
 					return false
 				}
@@ -269,36 +274,39 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 		}
 		for !settled() {
 			if time.Since(began) > 10*time.Minute {
-				t.Fatal("the key is not rotated after 10 minutes")
+				t.Fatal("the key is not rotated after 10 minutes, want every host to have only a new key")
 			}
 			time.Sleep(time.Second)
 		}
 		t.Logf("all running hosts rotated the key %s after the removal; members were suspected %d times", time.Since(began), suspected)
 		if suspected > 0 {
-			t.Errorf("members were suspected %d times during the rotation", suspected)
+			t.Errorf("members were suspected %d times during the rotation, want 0", suspected)
 		}
+
+		// The removed host has only the old key, which no member accepts.
 		if keys, err := out.GossipKeys.Load(); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], was[0]) {
-			t.Error("the removed host has the new key")
+			t.Errorf("the removed host has %d keys, with the error %v; want only the old key", len(keys), err)
 		}
-		for name, n := range b.Nodes {
+		for name, n := range f.Nodes {
 			before := n.Ring().Stats().PacketsRefused
 			for range 10 {
-				f.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, b.Hosts[name])
+				thief.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, f.Hosts[name])
 			}
 			time.Sleep(time.Second)
 			// The count may be higher, because the removed host is still sending.
 			if got := n.Ring().Stats().PacketsRefused - before; got < 10 {
-				t.Errorf("%s refused %d of 10 packets under the old key", name, got)
+				t.Errorf("%s refused %d packets under the old key, want at least the 10 that were sent", name, got)
 			}
 		}
 
-		b.Start("n6")
-		b.AwaitReady("n6")
-		took := awaitGossip(b, time.Minute)
-		if !bytes.Equal(gossipKeysOf(b, "n6")[0], gossipKeysOf(b, "n1")[0]) {
-			t.Error("the host that was offline has a different key")
+		f.Start("n6")
+		f.AwaitReady("n6")
+		took := awaitGossip(f, time.Minute)
+		if !bytes.Equal(gossipKeysOf(f, "n6")[0], gossipKeysOf(f, "n1")[0]) {
+			t.Error("the host that was offline has a different key, want that of n1")
 		}
 		t.Logf("the host that was offline rejoined gossip %s after it was ready", took)
+
 		out.Lifecycle.End(lifecycle.ErrStopped)
 		<-out.Done()
 	})
@@ -312,15 +320,17 @@ func TestFalseGossipKeys(t *testing.T) {
 		f := sim.New(t, 3, 1)
 		defer f.StopAll()
 		awaitGossip(f, 2*time.Minute)
+
 		n := f.Nodes["n4"]
 		n.GossipKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		if bytes.Equal(gossipKeysOf(f, "n4")[0], gossipKeysOf(f, "n1")[0]) {
-			t.Fatal("the wrong key was not installed")
+			t.Fatal("test setup: n4 has the true key, want the false one")
 		}
+
 		began := time.Now()
 		for !bytes.Equal(gossipKeysOf(f, "n4")[0], gossipKeysOf(f, "n1")[0]) {
 			if time.Since(began) > 3*time.Minute {
-				t.Fatal("the false key is still held after three minutes")
+				t.Fatal("n4 still has the false key after three minutes, want that of n1")
 			}
 			time.Sleep(time.Second)
 		}
@@ -352,17 +362,20 @@ func TestFlappingHost(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		minutes, hosts := 6*time.Minute, 1
+		period, hosts := 6*time.Minute, 1
 		if os.Getenv("FLEET_SCALE") != "" {
-			minutes, hosts = 30*time.Minute, 17
+			period, hosts = 30*time.Minute, 17
 		}
 		f := sim.New(t, 3, hosts)
 		defer f.StopAll()
 		awaitGossip(f, 2*time.Minute)
 		time.Sleep(2 * time.Minute)
+
+		// Measure the gossip of a calm fleet, for comparison.
 		before := f.Net.Stats()
-		time.Sleep(minutes)
+		time.Sleep(period)
 		calm := f.Net.Stats()
+
 		c := f.Client()
 		defer c.Close()
 		leader := f.Nodes[f.AwaitLeader()]
@@ -376,67 +389,72 @@ func TestFlappingHost(t *testing.T) {
 			}
 			return ""
 		}
+
+		// observe lets three seconds pass, and counts the changes of n4's state as n1 sees it.
 		was := state()
+		observe := func() {
+			for range 30 {
+				time.Sleep(100 * time.Millisecond)
+				if now := state(); now != was {
+					was = now
+					flips++
+				}
+			}
+		}
+
 		var sent fleet.CommandID
 		began := time.Now()
-		for time.Since(began) < minutes {
+		for time.Since(began) < period {
 			f.Crash("n4")
-			for range 30 {
-				time.Sleep(100 * time.Millisecond)
-				if now := state(); now != was {
-					was = now
-					flips++
-				}
-			}
+			observe()
 			f.Start("n4")
-			for range 30 {
-				time.Sleep(100 * time.Millisecond)
-				if now := state(); now != was {
-					was = now
-					flips++
-				}
-			}
+			observe()
 			for name, n := range f.Nodes {
 				if alive, _ := ringOf(n); name != "n4" && alive < 3 {
 					lost++
 				}
 			}
-			if sent == "" && time.Since(began) > minutes/3 {
+
+			// Once, after a third of the period, check the log and the status, and send a command.
+			if sent == "" && time.Since(began) > period/3 {
 				// Allow for the leader's routine entries: the voters' marks each minute, and the feature level
 				// once. The host has restarted twenty times by now.
 				own := uint64(time.Since(began)/crosscheck.MarkEvery) + 2
 				if grown := leader.RaftMember().FSM.Applied() - entries; grown > own {
-					t.Errorf("the log grew by %d entries, %d are the leader's own", grown, own)
+					t.Errorf("the log grew by %d entries, want at most the leader's own %d", grown, own)
 				}
+
 				var status fleet.GetStatusResult
 				f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
-				if !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool { return w.Code == fleet.WarnUnstable && strings.Contains(w.Message, "n4") }) {
-					t.Errorf("no warning that the host is unstable: %+v", status.Warnings)
+				reportsN4 := func(w fleet.Warning) bool { return w.Code == fleet.WarnUnstable && strings.Contains(w.Message, "n4") }
+				if !slices.ContainsFunc(status.Warnings, reportsN4) {
+					t.Errorf("the status warns of %+v, want that n4 is unstable", status.Warnings)
 				}
-				var err error
-				if sent, err = f.TrySend(c); err != nil {
-					t.Fatal(err)
-				}
+
+				sent = f.Send(c)
 			}
 		}
-		t.Logf("n1 saw %d state changes in %s; other members were missing in %d samples", flips, minutes, lost)
+
+		t.Logf("n1 saw %d state changes in %s; other members were missing in %d samples", flips, period, lost)
 		busy := f.Net.Stats()
-		more := func(before, calm, busy int) float64 { return 100 * (float64(busy-calm)/float64(calm-before) - 1) }
-		packets, size := more(before.Packets, calm.Packets, busy.Packets), more(before.PacketBytes, calm.PacketBytes, busy.PacketBytes)
+		percentMore := func(before, calm, busy int) float64 { return 100 * (float64(busy-calm)/float64(calm-before) - 1) }
+		packets := percentMore(before.Packets, calm.Packets, busy.Packets)
+		size := percentMore(before.PacketBytes, calm.PacketBytes, busy.PacketBytes)
 		t.Logf("a ring of %d sent %+.1f %% packets of gossip, %+.1f %% bytes", len(f.Hosts), packets, size)
 		if packets > 5 || size > 5 {
 			t.Errorf("%+.1f %% packets of gossip and %+.1f %% bytes for one host, want 5 %% at most", packets, size)
 		}
-		if flips > int(minutes/time.Minute) {
-			t.Errorf("%d changes of its state in %s, more than one a minute", flips, minutes)
+		if flips > int(period/time.Minute) {
+			t.Errorf("n4's state changed %d times in %s, want at most once a minute", flips, period)
 		}
 		if lost > 0 {
-			t.Errorf("other members were suspected %d times", lost)
+			t.Errorf("other members were suspected %d times, want 0", lost)
 		}
+
 		// The command ran at most once on each host, and is Interrupted where the agent crashed.
 		counts := f.CheckInvariants(sent)
 		if counts[fleet.Success]+counts[fleet.Interrupted] != len(f.Hosts) || counts[fleet.Success] < 3 {
-			t.Errorf("the command: %v", counts)
+			t.Errorf("the command ended with %v, want at least 3 successes, and the other hosts interrupted", counts)
 		}
 		t.Logf("the host is in the ring %s after its last start", awaitGossip(f, 11*time.Minute))
 	})
@@ -450,26 +468,24 @@ func TestGossipKeyFile(t *testing.T) {
 		f := sim.New(t, 3, 2)
 		defer f.StopAll()
 		awaitGossip(f, 2*time.Minute)
+
+		// An empty file.
 		f.Crash("n4")
-		if err := os.WriteFile(filepath.Join(f.DataDir("n4"), "gossip.keys"), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.WriteFile(filepath.Join(f.DataDir("n4"), "gossip.keys"), nil, 0o600))
 		f.Start("n4")
 		f.AwaitReady("n4")
 		awaitGossip(f, time.Minute)
 
 		// A full disk: the file cannot be replaced.
 		full := filepath.Join(f.DataDir("n5"), "gossip.keys")
-		if err := errors.Join(os.Remove(full), os.MkdirAll(filepath.Join(full, "x"), 0o700)); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(os.Remove(full), os.MkdirAll(filepath.Join(full, "x"), 0o700)))
 		was := gossipKeysOf(f, "n1")[0]
 		c := f.Client()
 		defer c.Close()
 		f.CallWith(c, "RotateGossipKey", fleet.RotateGossipKeyRequest{}, nil)
 		for began := time.Now(); bytes.Equal(gossipKeysOf(f, "n5")[0], was); time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
-				t.Fatal("a host with a full disk has the old gossip key after five minutes")
+				t.Fatal("a host with a full disk has the old gossip key after five minutes, want the new one")
 			}
 		}
 		awaitGossip(f, time.Minute)
@@ -485,6 +501,8 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 		f := sim.New(t, 3, 3)
 		defer f.StopAll()
 		awaitGossip(f, 2*time.Minute)
+
+		// Rotate the key while n1 is isolated.
 		was := gossipKeysOf(f, "n1")[0]
 		f.Net.Isolate(f.Hosts["n1"])
 		f.AwaitLeaderOtherThan("n1")
@@ -501,18 +519,21 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 			keys := gossipKeysOf(f, "n4")
 			return len(keys) == 1 && !bytes.Equal(keys[0], was)
 		})
+
+		// Recover from n1, which knows only the old key.
 		f.Crash("n2")
 		f.Crash("n3")
 		f.Crash("n1")
 		f.Net.HealAll()
-		if _, err := f.TryRecover("n1", false); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.TryRecover("n1", false)
+		testcheck.NoError(t, err)
 		f.Start("n1")
 		f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n1"))
-		f.Await(5*time.Minute, "the hosts have its keys", func() bool {
-			return slices.EqualFunc(gossipKeysOf(f, "n4"), gossipKeysOf(f, "n1"), bytes.Equal) && slices.EqualFunc(gossipKeysOf(f, "n5"), gossipKeysOf(f, "n1"), bytes.Equal)
-		})
+
+		hasKeysOfN1 := func(name string) bool {
+			return slices.EqualFunc(gossipKeysOf(f, name), gossipKeysOf(f, "n1"), bytes.Equal)
+		}
+		f.Await(5*time.Minute, "the hosts have the survivor's keys", func() bool { return hasKeysOfN1("n4") && hasKeysOfN1("n5") })
 		awaitGossip(f, time.Minute)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"fleet/node"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 	"fleet/node/spec/inventoryspec"
 )
@@ -70,13 +71,11 @@ func TestInventoryComesToVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kept := &memoryIndex{lists: map[fleet.NodeID]*inventory.Signed{}, contents: map[fleet.Digest][]byte{}}
 		folder := t.TempDir()
-		rack := func(name string) {
+		setRack := func(name string) {
 			text := `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Name": "` + name + `"}}`
-			if err := os.WriteFile(filepath.Join(folder, "rack.json"), []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, os.WriteFile(filepath.Join(folder, "rack.json"), []byte(text), 0o600))
 		}
-		rack("B12")
+		setRack("B12")
 		f := sim.NewWith(t, 1, 1, sim.Options{Configure: func(name string, cfg *node.Config) {
 			if name == "n1" {
 				cfg.Simulation.InventoryIndex = kept
@@ -93,13 +92,15 @@ func TestInventoryComesToVoters(t *testing.T) {
 				t.Errorf("the voter has %q of the host, want %s", got, name)
 			}
 		}
+
 		wants("B12", 5*time.Second)
-		rack("C3")
-		if _, err := sim.QuorumPart[*inventory.Puller](f.Nodes["n1"].Voter()).Pull(t.Context(), host.ID(), true); err != nil {
-			t.Fatal(err)
-		}
+
+		setRack("C3")
+		_, err := sim.QuorumPart[*inventory.Puller](f.Nodes["n1"].Voter()).Pull(t.Context(), host.ID(), true)
+		testcheck.NoError(t, err)
 		wants("C3", 0)
-		rack("D14")
+
+		setRack("D14")
 		wants("D14", 10*time.Second) // the host detects the change without a collection request
 		f.StopAll()
 	})

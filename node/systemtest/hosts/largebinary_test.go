@@ -25,12 +25,12 @@ import (
 func uploadBinary(f *sim.Fleet, content []byte) (upgradeorder.Program, error) {
 	n1 := netip.AddrPortFrom(f.Hosts["n1"].Addr(), sim.Port).String()
 	c, err := client.Open(f.T.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext, Addresses: []string{n1}})
-	if err != nil {
-		f.T.Fatal(err)
-	}
+	testcheck.NoError(f.T, err)
 	defer c.Close()
+
 	p := upgradeorder.Program{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum(content), Size: int64(len(content))}
-	return p, c.PutProgram(f.T.Context(), p.Digest, p.Size, func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil })
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }
+	return p, c.PutProgram(f.T.Context(), p.Digest, p.Size, open)
 }
 
 // A binary larger than any output reaches two voters and is installed on a host.
@@ -53,20 +53,20 @@ func TestLargeBinary(t *testing.T) {
 		}
 
 		p, err := uploadBinary(f, content)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		c := f.Client()
 		defer c.Close()
 		builtin, _, _ := document.Builtin(upgradeorder.Document)
 		f.CallWith(c, "SendCommand", ssm.SendCommandRequest{
-			DocumentName: upgradeorder.Document, DocumentHash: fleet.Sum(builtin).String(), DocumentHashType: "Sha256", InstanceIds: []string{string(host.ID())},
-			Parameters: upgradeorder.Order{Programs: []upgradeorder.Program{p}, Healthy: 20 * time.Second}.Parameters(),
+			DocumentName: upgradeorder.Document, DocumentHash: fleet.Sum(builtin).String(), DocumentHashType: "Sha256",
+			InstanceIds: []string{string(host.ID())},
+			Parameters:  upgradeorder.Order{Programs: []upgradeorder.Program{p}, Healthy: 20 * time.Second}.Parameters(),
 		}, &ssm.SendCommandResult{})
+
 		select {
 		case <-host.Restart():
 		case <-time.After(time.Minute):
-			t.Fatal("the host did not install the binary")
+			t.Fatal("the host did not restart within a minute, want it to install the binary")
 		}
 		if got, err := os.ReadFile(service.Program()); !bytes.Equal(got, content) {
 			t.Errorf("installed %d bytes, want %d: %v", len(got), len(content), err)
@@ -87,11 +87,18 @@ func TestBinaryOverDiskBudget(t *testing.T) {
 				}
 			}})
 			defer f.StopAll()
+
 			for range 2 {
 				began := time.Now()
 				_, err := uploadBinary(f, make([]byte, 2<<20))
-				if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(fleet.HintOf(err), "disk-budget") || time.Since(began) > 10*time.Second {
-					t.Errorf("after %s: got %v, want %q", time.Since(began), err, want)
+				if err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("the upload returned %v, want %q", err, want)
+				}
+				if hint := fleet.HintOf(err); !strings.Contains(hint, "disk-budget") {
+					t.Errorf("the hint is %q, want it to name disk-budget", hint)
+				}
+				if took := time.Since(began); took > 10*time.Second {
+					t.Errorf("the upload failed after %s, want within 10s", took)
 				}
 			}
 		})

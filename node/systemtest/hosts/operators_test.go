@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,37 +15,41 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/protocol/voterplan"
 	"fleet/node/sim"
 )
 
 // machine is an operator's machine, with the newest trust.json that it has seen.
 type machine struct {
-	b     *sim.Fleet
+	f     *sim.Fleet
 	trust []byte
 	floor identity.TrustFloor // of its credential
 }
 
 // open connects to one host.
 func (m *machine) open(name string) (*client.Client, error) {
-	cred := m.b.Credential
+	cred := m.f.Credential
 	cred.TrustFloor = m.floor
-	return client.Open(m.b.T.Context(), cred, client.Options{
-		Dial: m.b.OperatorHost.DialContext, Now: m.b.Clock(sim.Operator), Addresses: []string{m.b.Address(name)}, Stale: true, Timeout: 10 * time.Second,
-		SeenTrust: m.trust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { m.trust, m.floor = t.Raw(), t.Floor() },
+	return client.Open(m.f.T.Context(), cred, client.Options{
+		Dial:      m.f.OperatorHost.DialContext,
+		Now:       m.f.Clock(sim.Operator),
+		Addresses: []string{m.f.Address(name)},
+		Stale:     true,
+		Timeout:   10 * time.Second,
+		SeenTrust: m.trust,
+		KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { m.trust, m.floor = t.Raw(), t.Floor() },
 	})
 }
 
 // reads makes a read through one host, and returns the ID of the host that served it.
 func (m *machine) reads(name string) fleet.NodeID {
-	m.b.T.Helper()
+	m.f.T.Helper()
 	c, err := m.open(name)
 	if err != nil {
-		m.b.T.Fatalf("through %s: %v", name, err)
+		m.f.T.Fatalf("connecting through %s returned %v, want success", name, err)
 	}
 	defer c.Close()
-	if err := c.Call(m.b.T.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, nil); err != nil {
-		m.b.T.Fatalf("through %s: %v", name, err)
+	if err := c.Call(m.f.T.Context(), "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, nil); err != nil {
+		m.f.T.Fatalf("reading through %s returned %v, want success", name, err)
 	}
 	return c.Node()
 }
@@ -52,29 +57,27 @@ func (m *machine) reads(name string) fleet.NodeID {
 // refused checks that this machine rejects a former voter, which a machine with no cached
 // trust.json would accept.
 func (m *machine) refused(name string) {
-	m.b.T.Helper()
-	if got := (&machine{b: m.b}).reads(name); got != m.b.ID(name) {
-		m.b.T.Errorf("test setup: %s does not impersonate a voter", name)
+	m.f.T.Helper()
+	if got := (&machine{f: m.f}).reads(name); got != m.f.ID(name) {
+		m.f.T.Errorf("test setup: %s answered a new machine, want %s posing as a voter", got, name)
 	}
 
 	// A copy of the credential on another machine, such as a CI runner, has only the floor.
 	const belowFloor = "is older than the trust floor"
-	_, err := (&machine{b: m.b, floor: m.floor}).open(name)
-	testcheck.Error(m.b.T, err, fleet.NoQuorum, belowFloor)
+	_, err := (&machine{f: m.f, floor: m.floor}).open(name)
+	testcheck.Error(m.f.T, err, fleet.NoQuorum, belowFloor)
 
-	guest := client.NewGuest(m.b.Credential.Fleet, client.Options{
-		Dial: m.b.OperatorHost.DialContext, Now: m.b.Clock(sim.Operator), Addresses: []string{m.b.Address(name)}, TrustFloor: m.floor,
+	guest := client.NewGuest(m.f.Credential.Fleet, client.Options{
+		Dial: m.f.OperatorHost.DialContext, Now: m.f.Clock(sim.Operator), Addresses: []string{m.f.Address(name)}, TrustFloor: m.floor,
 	})
-	_, err = guest.Providers(m.b.T.Context(), "")
-	testcheck.Error(m.b.T, err, fleet.NoQuorum, belowFloor)
+	_, err = guest.Providers(m.f.T.Context(), "")
+	testcheck.Error(m.f.T, err, fleet.NoQuorum, belowFloor)
 
 	// This comes last, because it tells the host about a newer epoch, which stops it.
 	_, err = m.open(name)
-	if want := "claims to be a voter, but is not one in trust.json version"; err == nil || fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), want) {
-		m.b.T.Errorf("connecting to former voter %s: %v; want %q", name, err, want)
-	}
+	testcheck.Error(m.f.T, err, fleet.NoQuorum, "claims to be a voter, but is not one in trust.json version")
 	if hint := fleet.HintOf(err); !strings.Contains(hint, "--connect IP:PORT") {
-		m.b.T.Errorf("the hint is %q", hint)
+		m.f.T.Errorf("the hint is %q, want it to name --connect IP:PORT", hint)
 	}
 }
 
@@ -82,11 +85,10 @@ func (m *machine) refused(name string) {
 func leaveAlone(f *sim.Fleet, names ...string) {
 	var some, rest []*memnet.Host
 	for name, h := range f.Hosts {
-		rest = append(rest, h)
-		for _, n := range names {
-			if n == name {
-				some, rest = append(some, h), rest[:len(rest)-1]
-			}
+		if slices.Contains(names, name) {
+			some = append(some, h)
+		} else {
+			rest = append(rest, h)
 		}
 	}
 	f.Net.Partition(some, rest)
@@ -100,20 +102,22 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 1, 2)
 		defer f.StopAll()
-		m := &machine{b: f}
+		m := &machine{f: f}
 		m.reads("n1")
+
+		// Copy the voter's disk. CopyFS widens the modes of the keys.
 		f.Crash("n1")
 		stolen := filepath.Join(f.Dir, "stolen")
-		if err := os.CopyFS(stolen, os.DirFS(f.DataDir("n1"))); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, os.CopyFS(stolen, os.DirFS(f.DataDir("n1"))))
 		keys, err := filepath.Glob(filepath.Join(stolen, "keys", "*.key"))
+		testcheck.NoError(t, err)
+		if len(keys) == 0 {
+			t.Fatal("the copy has no key files, want the voter's")
+		}
 		for _, key := range keys {
-			err = errors.Join(err, os.Chmod(key, 0o600))
+			testcheck.NoError(t, os.Chmod(key, 0o600))
 		}
-		if err != nil || len(keys) == 0 {
-			t.Fatal(keys, err)
-		}
+
 		f.Start("n1")
 		f.AwaitLeader()
 		f.Credential.Addresses = append(f.Credential.Addresses, f.Address("n2"))
@@ -121,14 +125,15 @@ func TestFormerVoterPosesToOperators(t *testing.T) {
 		defer c.Close()
 		f.ChangeQuorum(c, f.PlanReplacement(c, "n1", "n2", true))
 		f.Await(time.Minute, "n2 votes alone", f.VotersAre("n2"))
+
 		// A new voter must be accepted although the client's cached trust.json does not list it.
 		if got := m.reads("n2"); got != f.ID("n2") {
-			t.Errorf("through n2: %s answered", got)
+			t.Errorf("%s answered through n2, want n2 itself, %s", got, f.ID("n2"))
 		}
+
+		// The copy starts at n1's address, where no other host can tell it of the replacement.
 		f.Crash("n1")
-		if err := errors.Join(os.RemoveAll(f.DataDir("n1")), os.Rename(stolen, f.DataDir("n1"))); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, errors.Join(os.RemoveAll(f.DataDir("n1")), os.Rename(stolen, f.DataDir("n1"))))
 		leaveAlone(f, "n1")
 		f.Start("n1")
 		f.Await(time.Minute, "the thief's copy leads itself", func() bool { return f.Nodes["n1"].Leads() })
@@ -143,17 +148,18 @@ func TestOperatorAfterARecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := sim.New(t, 3, 0)
 		defer f.StopAll()
-		m := &machine{b: f}
+		m := &machine{f: f}
 		m.reads("n3")
+
 		for _, name := range []string{"n1", "n2", "n3"} {
 			f.Crash(name)
 		}
-		if _, err := f.TryRecover("n2", false); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.TryRecover("n2", false)
+		testcheck.NoError(t, err)
 		f.Start("n2")
 		f.Await(time.Minute, "the survivor decides alone", f.VotersAre("n2"))
 		m.reads("n2")
+
 		leaveAlone(f, "n1", "n3")
 		f.Start("n1")
 		f.Start("n3")
@@ -171,11 +177,12 @@ func TestEligibleHostProxiesOperators(t *testing.T) {
 		defer f.StopAll()
 		c := f.Client()
 		defer c.Close()
-		f.ChangeQuorum(c, f.SignPlan(voterplan.PlanAddition(f.Trust(c), [][]byte{f.Candidate(c, "n2", false)}, f.AgentKey)))
+		makeEligible(f, c, "n2")
 		if role := f.Nodes["n2"].FleetView.Role(); role != fleet.RoleNameEligible {
-			t.Fatalf("n2 is %s", role)
+			t.Fatalf("n2 is %s, want %s", role, fleet.RoleNameEligible)
 		}
-		if got := (&machine{b: f}).reads("n2"); got != f.ID("n1") {
+
+		if got := (&machine{f: f}).reads("n2"); got != f.ID("n1") {
 			t.Errorf("%s answered for n2, want the voter", got)
 		}
 	})

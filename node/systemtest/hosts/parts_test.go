@@ -13,6 +13,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
 
@@ -60,6 +61,7 @@ func (e *partEvents) has(s string) bool {
 	return slices.Contains(e.all, s)
 }
 
+// A part runs on every host, leads only on the leader, adds its warnings and plugins, and ends with the host.
 func TestPart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -67,20 +69,22 @@ func TestPart(t *testing.T) {
 		f := sim.NewWith(t, 1, 1, sim.Options{Parts: func(n *sim.Node) []part.Named {
 			return []part.Named{{Name: "greeter", Part: greeter{n, recorded}}} // a real part has this line in hostParts
 		}})
+
 		for _, want := range []string{"n1 runs", "n2 runs", "n1 leads"} {
 			if !recorded.has(want) {
 				t.Errorf("%q is not among %q", want, recorded.all)
 			}
 		}
 		if recorded.has("n2 leads") {
-			t.Error("Lead was called on a non-voter")
+			t.Error("Lead was called on a non-voter, want it only on the leader")
 		}
-		if !slices.ContainsFunc(f.Nodes["n2"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "Greeted" }) {
-			t.Error("fleet status on n2 does not show the warning")
+		if ws := f.Nodes["n2"].LocalStatus().Warnings; !includesCode(ws, "Greeted") {
+			t.Errorf("n2 warns of %+v, want the part's warning Greeted", ws)
 		}
 		if _, known := f.Nodes["n2"].Plugins()["fleet:greet"]; !known {
-			t.Error("steps do not find the plugin")
+			t.Error("n2 lacks the plugin fleet:greet, want the part's plugins")
 		}
+
 		f.StopAll()
 		for _, want := range []string{"n1 ends", "n2 ends", "n1 leads no more"} {
 			if !recorded.has(want) {
@@ -108,21 +112,28 @@ func TestPartsStopInReverseOrder(t *testing.T) {
 				return nil
 			})}
 		}
+
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(errors.New("stop")) })
 		began := time.Now()
 		err := part.Run(ctx, []part.Named{until("a", 0), until("b", 0), until("slow", time.Minute), until("d", 0)})
-		if got := strings.Join(recorded.all[:2], ", "); err != nil || got != "d stop, slow stop" || len(recorded.all) != 4 {
-			t.Errorf("runParts = %v, ended in the order %q", err, recorded.all)
+
+		testcheck.NoError(t, err)
+		if len(recorded.all) != 4 || strings.Join(recorded.all[:2], ", ") != "d stop, slow stop" {
+			t.Errorf("the parts ended in the order %q, want all four, starting with d and slow", recorded.all)
 		}
 		if took := time.Since(began); took != time.Second+time.Minute {
-			t.Errorf("runParts took %s", took)
+			t.Errorf("Run took %s, want 1m1s: it waits for the slow part", took)
 		}
 
 		recorded.all = nil
 		bad := part.Named{Name: "bad", Part: partFunc(func(context.Context) error { return errors.New("broken") })}
-		if err := part.Run(t.Context(), []part.Named{until("a", 0), bad}); err == nil || err.Error() != "bad: broken" || len(recorded.all) != 1 {
-			t.Errorf("runParts = %v, ended: %q", err, recorded.all)
+		err = part.Run(t.Context(), []part.Named{until("a", 0), bad})
+		if err == nil || err.Error() != "bad: broken" {
+			t.Errorf("Run returned %v, want \"bad: broken\"", err)
+		}
+		if len(recorded.all) != 1 {
+			t.Errorf("the parts that ended are %q, want a", recorded.all)
 		}
 	})
 }

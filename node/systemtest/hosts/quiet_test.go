@@ -40,8 +40,9 @@ func lastAnswered(f *sim.Fleet, name string) time.Time {
 func awaitExcuse(f *sim.Fleet, name string) {
 	f.T.Helper()
 	n, since := f.Nodes[name], time.Now()
+	expectsHeartbeat := func(voter fleet.NodeID) bool { return !n.Heartbeats.Excused(voter) }
 	f.Await(5*time.Minute, name+" is excused", func() bool {
-		return lastAnswered(f, name).After(since) && !slices.ContainsFunc(n.Beats.Regular(), func(v fleet.NodeID) bool { return !n.Heartbeats.Excused(v) })
+		return lastAnswered(f, name).After(since) && !slices.ContainsFunc(n.Beats.Regular(), expectsHeartbeat)
 	})
 }
 
@@ -57,14 +58,20 @@ func countBeats(f *sim.Fleet) (rounds int) {
 		if at := lastAnswered(f, "n4"); at.Sub(last) > time.Second {
 			rounds, last = rounds+1, at
 		}
+
 		seen, status := presenceOf(f, f.ID("n4")), f.Nodes["n4"].LocalStatus()
-		if time.Since(seen.LastSeen) > beat || len(seen.Reach) != 3 || !status.QuorumReachable || len(status.Warnings) > 0 {
-			f.T.Fatalf("at %s, the voters have %+v, and n4 has %+v", time.Now(), seen, status)
+		if time.Since(seen.LastSeen) > beat || len(seen.Reach) != 3 {
+			f.T.Fatalf("at %s, the voters have %+v, want n4 seen within %s and reached by all 3", time.Now(), seen, beat)
+		}
+		if !status.QuorumReachable || len(status.Warnings) > 0 {
+			f.T.Fatalf("at %s, n4 has the status %+v, want a reachable quorum and no warnings", time.Now(), status)
 		}
 	}
 	return rounds
 }
 
+// In a large fleet, the voters excuse idle hosts from most heartbeats. That must not delay any news in
+// either direction, nor the detection of a lost host.
 func TestQuietHosts(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -78,6 +85,7 @@ func TestQuietHosts(t *testing.T) {
 		})
 	}
 	older := map[string]uint32{"n1": entry.QuietLevel - 1, "n2": entry.QuietLevel - 1, "n3": entry.QuietLevel - 1}
+
 	run("an idle host keeps its connections and omits heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
 		links := func() (all []rpc.Link) {
 			for _, v := range f.Nodes["n4"].Voters() {
@@ -96,16 +104,21 @@ func TestQuietHosts(t *testing.T) {
 		if rounds := countBeats(f); rounds < 2 || rounds > 4 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 3", rounds)
 		}
-		if !slices.Equal(links(), before) || slices.ContainsFunc(before, func(l rpc.Link) bool { return !l.Quiet() }) {
-			t.Error("a connection was closed, or is not quiet")
+		if after := links(); !slices.Equal(after, before) {
+			t.Errorf("n4 has the connections %v, want still %v", after, before)
+		}
+		if slices.ContainsFunc(before, func(l rpc.Link) bool { return !l.Quiet() }) {
+			t.Error("a connection of n4 is not quiet, want all quiet")
 		}
 		expectQuickCommand(f, "a command", 2*sim.RunTime)
 	})
+
 	run("with older voters, no heartbeat is omitted", older, func(t *testing.T, f *sim.Fleet) {
 		if rounds := countBeats(f); rounds < 16 {
 			t.Errorf("%d rounds of heartbeats in five minutes, want about 20", rounds)
 		}
 	})
+
 	run("while a voter is down, a host omits heartbeats and keeps warning", nil, func(t *testing.T, f *sim.Fleet) {
 		n := f.Nodes["n4"]
 		follower := n.Beats.Regular()[1]
@@ -115,7 +128,7 @@ func TestQuietHosts(t *testing.T) {
 		awaitExcuse(f, "n4")
 		for range 20 {
 			if warnings := presenceOf(f, n.ID()).Warnings; !slices.Contains(warnings, warning.VotersUnreachable.Code) {
-				t.Fatalf("at %s, n4 has the warnings %v", time.Now(), warnings)
+				t.Fatalf("at %s, n4 has the warnings %v, want %s", time.Now(), warnings, warning.VotersUnreachable.Code)
 			}
 			time.Sleep(10 * time.Second)
 		}
@@ -123,6 +136,7 @@ func TestQuietHosts(t *testing.T) {
 		f.Net.HealAll()
 		f.Await(2*beat, "n4 returns to the voter", func() bool { return slices.Contains(n.Beats.Regular(), follower) })
 	})
+
 	run("news arrives within one interval", nil, func(t *testing.T, f *sim.Fleet) {
 		n := f.Nodes["n4"]
 		awaitExcuse(f, "n4")
@@ -146,6 +160,7 @@ func TestQuietHosts(t *testing.T) {
 		next := f.ID(f.AwaitLeaderOtherThan(old))
 		f.Await(beat+5*time.Second, "n4 learns of the new leader", func() bool { return n.Leader() == next })
 	})
+
 	run("new gossip keys and a new trust.json end an excuse", nil, func(t *testing.T, f *sim.Fleet) {
 		n, c := f.Nodes["n4"], f.Client()
 		defer c.Close()
@@ -158,8 +173,11 @@ func TestQuietHosts(t *testing.T) {
 		awaitExcuse(f, "n4")
 		change, since := f.PlanReplacement(c, "n3", "n5", false), time.Now()
 		f.ChangeQuorum(c, change)
-		f.Await(beat, "n4 reports with the new trust.json", func() bool { return n.Trust().HasVoter(f.ID("n5")) && lastAnswered(f, "n4").After(since) })
+		f.Await(beat, "n4 reports with the new trust.json", func() bool {
+			return n.Trust().HasVoter(f.ID("n5")) && lastAnswered(f, "n4").After(since)
+		})
 	})
+
 	run("a lost host goes offline as soon as with heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
 		for name, lose := range map[string]func(string){"n4": f.Crash, "n5": func(name string) { f.Net.Isolate(f.Hosts[name]) }} {
 			id := f.ID(name)
@@ -168,9 +186,10 @@ func TestQuietHosts(t *testing.T) {
 			lose(name)
 			f.Await(limit+time.Second, name+" is offline", func() bool { return !presenceOf(f, id).Online(time.Now(), limit) })
 			if seen := presenceOf(f, id).LastSeen; seen.After(lost) {
-				t.Errorf("%s was lost at %s, but last seen at %s", name, lost, seen)
+				t.Errorf("%s was last seen at %s, want no later than its loss at %s", name, seen, lost)
 			}
 		}
+
 		f.Await(time.Minute, "n5 notices", func() bool { return !f.Nodes["n5"].LocalStatus().QuorumReachable })
 		f.Net.HealAll()
 		awaitExcuse(f, "n5")

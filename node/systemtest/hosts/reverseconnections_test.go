@@ -22,12 +22,9 @@ func expectQuickCommand(f *sim.Fleet, what string, within time.Duration) {
 	began := time.Now()
 	id, err := f.TrySend(c)
 	if err != nil {
-		f.T.Fatalf("%s: %v", what, err)
+		f.T.Fatalf("%s: sending returned %v, want success", what, err)
 	}
-	counts := f.CheckInvariants(id)
-	if counts[fleet.Success] != len(f.Hosts) {
-		f.T.Errorf("%s: ended with %v, want %d successes", what, counts, len(f.Hosts))
-	}
+	checkSuccesses(f, id, len(f.Hosts), what)
 	if took := time.Since(began); took > within {
 		f.T.Errorf("%s: took %s, want %s at most", what, took, within)
 	}
@@ -40,29 +37,37 @@ func TestOutboundOnlyHost(t *testing.T) {
 	t.Parallel()
 	// A run takes 2 s, so this leaves no time for a dial timeout.
 	const soon = 2*sim.RunTime + time.Second
+
 	t.Run("leaders come and go", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := sim.NewFirewalled(t)
 			defer f.StopAll()
 			expectQuickCommand(f, "at first", soon)
+
 			for range 3 {
 				leader := f.AwaitLeader()
 				f.Crash(leader)
 				next := f.AwaitLeaderOtherThan(leader)
 				if !f.Nodes[next].RaftMember().RPC.Reach(f.Nodes["n5"].ID()).Reverse {
-					t.Errorf("leader %s has no connection from n5", next)
+					t.Errorf("the new leader %s has no connection from n5, want one at once", next)
 				}
+
+				// The command waits for the crashed voter, so look only at n5's result.
 				c := f.Client()
 				id := f.Send(c)
 				c.Close()
 				time.Sleep(soon)
-				m := f.Nodes[next].Voter()
-				for _, inv := range m.Store().Invocations(id) {
-					cmd := m.Store().Command(id)
-					if cmd.Targets[inv.Index] == f.Nodes["n5"].ID() && inv.State != fleet.Success {
-						t.Errorf("n5 is %s %s after the command under a new leader", inv.State, soon)
+				store := f.Nodes[next].Voter().Store()
+				var onN5 fleet.InvocationState
+				for _, inv := range store.Invocations(id) {
+					if store.Command(id).Targets[inv.Index] == f.Nodes["n5"].ID() {
+						onN5 = inv.State
 					}
 				}
+				if onN5 != fleet.Success {
+					t.Errorf("n5 is %s %s after the command under a new leader, want Success", onN5, soon)
+				}
+
 				f.Start(leader)
 				f.AwaitReady(leader)
 				f.AwaitReverseConnections("n5", leader)
@@ -71,16 +76,18 @@ func TestOutboundOnlyHost(t *testing.T) {
 			}
 		})
 	})
+
 	t.Run("its connection is half open", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := sim.NewFirewalled(t)
 			defer f.StopAll()
 			leader := f.AwaitLeader()
+
 			// The leader's connection is half open. The other voters can still reach the host.
 			f.Net.Cut(f.Hosts[leader], f.Hosts["n5"])
 			reach := f.Nodes[leader].RaftMember().RPC.Reach(f.Nodes["n5"].ID())
 			if !reach.Reverse {
-				t.Error("test setup: the leader detected the partition immediately")
+				t.Error("test setup: the leader detected the partition immediately, want a half-open connection")
 			}
 			expectQuickCommand(f, "through another voter", 45*time.Second) // n5 spends half of this trying to report to the leader
 
@@ -90,14 +97,16 @@ func TestOutboundOnlyHost(t *testing.T) {
 			}
 			time.Sleep(30 * time.Second)
 			if f.Nodes[leader].RaftMember().RPC.Reach(f.Nodes["n5"].ID()).Reverse {
-				t.Error("the half-open connection is still in use after a minute")
+				t.Error("the half-open connection is still in use after a minute, want it closed")
 			}
 			expectQuickCommand(f, "through another voter, known", 15*time.Second)
+
 			f.Net.HealAll()
 			f.AwaitReverseConnections("n5", leader)
 			expectQuickCommand(f, "after the cut healed", soon)
 		})
 	})
+
 	t.Run("it loses power", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := sim.NewFirewalled(t)
@@ -111,6 +120,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 			}
 		})
 	})
+
 	t.Run("all voters restart", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := sim.NewFirewalled(t)
@@ -121,6 +131,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 			for _, v := range []string{"n1", "n2", "n3"} {
 				f.Start(v)
 			}
+
 			f.AwaitLeader()
 			f.AwaitReverseConnections("n5", "n1", "n2", "n3")
 			expectQuickCommand(f, "after all came back", soon)
@@ -138,18 +149,23 @@ func TestRelayRefuses(t *testing.T) {
 		relay := func(to fleet.NodeID, method string) (*rpc.RelayResponse, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			return rpc.MethodRelay.Call(ctx, from.Member.RPC, rpc.QuorumHost(by.ID()), &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
+			req := &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}}
+			return rpc.MethodRelay.Call(ctx, from.Member.RPC, rpc.QuorumHost(by.ID()), req)
 		}
 		target := f.Nodes["n5"].ID()
+
 		for _, m := range []string{
-			rpc.MethodRelay.Name, rpc.MethodHeartbeat.Name, rpc.MethodReport.Name, rpc.MethodGetBlob.Name, rpc.MethodForward.Name, "None", "",
+			rpc.MethodRelay.Name, rpc.MethodHeartbeat.Name, rpc.MethodReport.Name, rpc.MethodGetBlob.Name, rpc.MethodForward.Name,
+			"None", "",
 		} {
 			if _, err := relay(target, m); fleet.KindOf(err) != fleet.Denied {
 				t.Errorf("relay of %q: %v, want denied", m, err)
 			}
 		}
+
+		// An allowed method is relayed, but only to a host that has a connection.
 		if resp, err := relay(target, rpc.MethodCandidate.Name); err != nil || !resp.Found || len(resp.Body) == 0 {
-			t.Errorf("relay of Candidate: %+v, %v", resp, err)
+			t.Errorf("relay of Candidate: %+v, %v; want the host's answer", resp, err)
 		}
 		if resp, err := relay("mi-0123456789abcdef0", rpc.MethodCandidate.Name); err != nil || resp.Found {
 			t.Errorf("relay to a host without a connection: %+v, %v; want not found", resp, err)
@@ -165,6 +181,7 @@ func reachOf(f *sim.Fleet, c *client.Client, host string) (how string, via fleet
 	return got.Nodes[0].Reach, got.Nodes[0].ReachVia
 }
 
+// awaitReach waits until DescribeNodes reports the given reachability, and returns the voter that relays.
 func awaitReach(f *sim.Fleet, host, want string, within time.Duration) (via fleet.NodeID) {
 	f.T.Helper()
 	c := f.Client()
@@ -206,12 +223,13 @@ func TestReach(t *testing.T) {
 		awaitReach(f, "n4", fleet.ReachDirect, time.Minute)
 		awaitReach(f, leader, fleet.ReachDirect, time.Minute)
 		awaitReach(f, "n5", fleet.ReachReverse, 2*time.Minute)
+
 		// A host learns its reachability from a heartbeat response.
 		for host, want := range map[string]string{"n5": fleet.ReachReverse, "n4": fleet.ReachDirect} {
 			own := func() string { return f.Nodes[host].LocalStatus().Reach }
 			for began := time.Now(); own() != want; time.Sleep(time.Second) {
 				if time.Since(began) > time.Minute {
-					t.Fatalf("%s says that it is reached %q", host, own())
+					t.Fatalf("%s says that it is reached %q, want %q", host, own(), want)
 				}
 			}
 		}
@@ -220,7 +238,7 @@ func TestReach(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		for range 240 {
 			if got := gossipedState(f, "n4", "n5"); got == "alive" {
-				t.Fatalf("n4's ring has n5 as %s", got)
+				t.Fatalf("n4's ring has n5 as %s, want it out of gossip", got)
 			}
 			time.Sleep(time.Second)
 		}
@@ -232,7 +250,7 @@ func TestReach(t *testing.T) {
 		// Partition n5 from the leader; another voter still has a connection.
 		f.Net.Cut(f.Hosts[leader], f.Hosts["n5"])
 		if via := awaitReach(f, "n5", fleet.ReachRelayed, time.Minute); via == "" || via == f.Nodes[leader].ID() {
-			t.Errorf("reached via %q", via)
+			t.Errorf("n5 is reached via %q, want a voter other than the leader", via)
 		}
 		f.Net.HealAll()
 		awaitReach(f, "n5", fleet.ReachReverse, time.Minute)
@@ -253,7 +271,7 @@ func TestReach(t *testing.T) {
 		awaitReach(f, "n5", fleet.ReachDirect, 6*time.Minute)
 		for began := time.Now(); gossipedState(f, "n4", "n5") != "alive"; time.Sleep(time.Second) {
 			if time.Since(began) > 5*time.Minute {
-				t.Fatalf("n4's ring has n5 as %q", gossipedState(f, "n4", "n5"))
+				t.Fatalf("n4's ring has n5 as %q, want alive", gossipedState(f, "n4", "n5"))
 			}
 		}
 	})

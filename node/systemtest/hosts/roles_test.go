@@ -14,7 +14,6 @@ import (
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/sessions"
-	"fleet/node/protocol/voterplan"
 	"fleet/node/sim"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
@@ -40,6 +39,8 @@ func simulateLogins(killed *atomic.Bool, testEnded <-chan struct{}) func(string,
 	}
 }
 
+// The holder of a lease opens a session, and then loses the permission in one of several ways. The session
+// must end within 30 seconds. Its processes are killed too, unless the lease merely expired.
 func TestSessionEndsWithItsPermission(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
@@ -49,6 +50,7 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 		admin, parent *client.Client
 		lease         fleet.CreateLeaseRequest
 	}
+
 	for name, withdraw := range map[string]func(s *scene){
 		"lease expires": func(s *scene) { time.Sleep(time.Until(time.Unix(s.lease.Until, 0))) },
 		"lease is revoked": func(s *scene) {
@@ -74,14 +76,18 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 				defer s.StopAll()
 				s.admin = s.Client()
 				defer s.admin.Close()
+
 				s.LabelAsWeb(s.admin, "n2")
 				s.PutRole(s.admin, "web", sim.WebRule(policy.StartSession))
 				s.parent = s.NewPrincipal("parent", func(public []byte) {
-					s.CallWith(s.admin, "CreateOperator", fleet.CreateOperatorRequest{Name: "parent", PublicKey: public, May: []string{"*"}}, nil)
+					req := fleet.CreateOperatorRequest{Name: "parent", PublicKey: public, May: []string{"*"}}
+					s.CallWith(s.admin, "CreateOperator", req, nil)
 				})
 				defer s.parent.Close()
 				holder := s.NewPrincipal("ci", func(public []byte) {
-					s.lease = fleet.CreateLeaseRequest{Name: "ci", PublicKey: public, Roles: []string{"web"}, Until: time.Now().Add(time.Minute).Unix()}
+					s.lease = fleet.CreateLeaseRequest{
+						Name: "ci", PublicKey: public, Roles: []string{"web"}, Until: time.Now().Add(time.Minute).Unix(),
+					}
 					s.CallWith(s.parent, "CreateLease", s.lease, nil)
 				})
 				defer holder.Close()
@@ -95,16 +101,20 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 				go func() { closed <- conn.Wait() }()
 				running := func() bool { return s.Nodes["n1"].Voter().Store().Command(session.ID).Open() }
 
+				// Renewing the lease keeps the session open.
 				s.lease.Until = time.Now().Add(leaseTime).Unix()
 				s.CallWith(s.parent, "CreateLease", s.lease, nil)
 				time.Sleep(leaseTime / 2) // well past the first expiry
 				if len(closed) > 0 || !running() {
-					t.Fatal("the session ended although its lease was renewed")
+					t.Fatalf("connection closed: %t, running on the host: %t; want an open session under the renewed lease",
+						len(closed) > 0, running())
 				}
+
 				withdraw(s)
 				time.Sleep(limit)
 				if len(closed) == 0 || running() {
-					t.Errorf("after %s: connection closed: %t, still running on the host: %t", limit, len(closed) > 0, running())
+					t.Errorf("after %s: connection closed: %t, running on the host: %t; want the session ended",
+						limit, len(closed) > 0, running())
 				}
 				if want := name != "lease expires"; killed.Load() != want {
 					t.Errorf("its processes were killed: %t, want %t", killed.Load(), want)
@@ -114,6 +124,8 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 	}
 }
 
+// A role that excludes voters also excludes a host that is only eligible, because that host has the
+// quorum's log and keys.
 func TestRoleExcludesEligibleHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -128,6 +140,7 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 			f.CallWith(admin, "PutOperator", fleet.PutOperatorRequest{Name: "oncall", PublicKey: public, Roles: []string{"web"}}, nil)
 		})
 		defer holder.Close()
+
 		wantTargets := func(want ...string) {
 			t.Helper()
 			_, states := f.AwaitCommand(f.Send(holder))
@@ -137,9 +150,9 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		}
 		wantTargets("n2", "n3")
 
-		f.ChangeQuorum(admin, f.SignPlan(voterplan.PlanAddition(f.Trust(admin), [][]byte{f.Candidate(admin, "n2", false)}, f.AgentKey)))
+		makeEligible(f, admin, "n2")
 		if role := f.Nodes["n2"].FleetView.Role(); role != fleet.RoleNameEligible {
-			t.Fatalf("n2 is %s", role)
+			t.Fatalf("n2 is %s, want %s", role, fleet.RoleNameEligible)
 		}
 		_, err := f.TrySend(holder)
 		testcheck.Error(t, err, fleet.Denied, "on n2: it is eligible to vote")
@@ -147,7 +160,9 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		testcheck.Error(t, err, fleet.Denied, "on n2: role web excludes voters")
 
 		// The host gets its label only after the leader has first checked the command.
-		unlabel := ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(f.ID("n2")), TagKeys: []string{"role"}}
+		unlabel := ssm.RemoveTagsFromResourceRequest{
+			ResourceType: "ManagedInstance", ResourceId: string(f.ID("n2")), TagKeys: []string{"role"},
+		}
 		f.CallWith(admin, "RemoveTagsFromResource", unlabel, nil)
 		wantTargets("n3")
 		f.OnFailpoint(func(_ string, p failpoint.Point, _ fleet.CommandID) {

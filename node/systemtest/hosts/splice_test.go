@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
 
@@ -19,9 +20,7 @@ func TestSplicesReuseVerifiedAddress(t *testing.T) {
 		splice := func() {
 			t.Helper()
 			conn, err := n.LocalSocket().Splice(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
+			testcheck.NoError(t, err)
 			if got, want := conn.RemoteAddr().String(), f.Address("n1"); got != want {
 				t.Errorf("spliced to %s, want %s", got, want)
 			}
@@ -34,16 +33,19 @@ func TestSplicesReuseVerifiedAddress(t *testing.T) {
 			}
 			return int(voter.Transport.Stats().Accepted - before)
 		}
+
 		if got := handshakes(1); got < 1 {
-			t.Errorf("the first splice cost %d handshakes, want a proof", got)
+			t.Errorf("the first splice cost %d handshakes, want at least one to verify the address", got)
 		}
 		if got := handshakes(20); got > 2 { // a heartbeat may dial meanwhile
 			t.Errorf("20 splices cost %d handshakes with the leader, want none", got)
 		}
+
 		time.Sleep(11 * time.Second) // until the verified address expires
 		if got := handshakes(1); got < 1 {
-			t.Error("a proof of long ago still counts")
+			t.Errorf("a splice after the verification expired cost %d handshakes, want at least one", got)
 		}
+
 		n.Splices.MarkVerified(voter.ID(), "10.0.0.99:7790") // a stale address
 		splice()
 	})

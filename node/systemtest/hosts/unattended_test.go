@@ -70,10 +70,10 @@ func TestFiveYearsWithoutRootKey(t *testing.T) {
 
 		// Older releases would reject n1 by now, but not n3.
 		if remedy := certificateAdvice(f, "n1"); !strings.Contains(remedy, "fleet quorum renew --here") {
-			t.Errorf("doctor's advice for n1 is %q", remedy)
+			t.Errorf("doctor's advice for n1 is %q, want fleet quorum renew --here", remedy)
 		}
 		if remedy := certificateAdvice(f, "n3"); remedy != "" {
-			t.Errorf("doctor's advice for n3 is %q", remedy)
+			t.Errorf("doctor's advice for n3 is %q, want none", remedy)
 		}
 	})
 }
@@ -91,14 +91,14 @@ func runOnRunningHosts(f *sim.Fleet) {
 }
 
 // certificateAdvice returns doctor's remedy for a voter's certificate. Its other checks must pass.
-func certificateAdvice(b *sim.Fleet, voter string) (remedy string) {
-	b.T.Helper()
-	options := doctor.Options{Addresses: []string{b.Address(voter)}, Dial: b.OperatorHost.DialContext, Now: b.Clock(sim.Operator)}
-	for _, f := range doctor.ExamineVoters(b.T.Context(), options) {
-		if f.Check == "certificate" {
-			remedy = f.Remedy
-		} else if f.State != doctor.OK {
-			b.T.Errorf("doctor on %s: %+v", voter, f)
+func certificateAdvice(f *sim.Fleet, voter string) (remedy string) {
+	f.T.Helper()
+	options := doctor.Options{Addresses: []string{f.Address(voter)}, Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)}
+	for _, finding := range doctor.ExamineVoters(f.T.Context(), options) {
+		if finding.Check == "certificate" {
+			remedy = finding.Remedy
+		} else if finding.State != doctor.OK {
+			f.T.Errorf("doctor finds %+v on %s, want OK", finding, voter)
 		}
 	}
 	return remedy
