@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
+	"fleet/raftfsm/entry"
 )
 
 // TestWindowsAfterRestore restores a backup that is older than what the hosts have run. The
@@ -106,10 +107,13 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 }
 
 // TestVotersChangeDuringARun: a run continues only if k of the present voters signed its record.
+// The fleet stays below TrustLevel, where the leader does not have the future voters sign it.
 func TestVotersChangeDuringARun(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	sim.Run(t, 1, 3, sim.Options{}, func(f *sim.Fleet) {
+	const level = entry.TrustLevel - 1
+	levels := map[string]uint32{"n1": level, "n2": level, "n3": level, "n4": level}
+	sim.Run(t, 1, 3, sim.Options{Levels: levels}, func(f *sim.Fleet) {
 		f.SetRunTime(10 * time.Second)
 		f.CreateWindow("w", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
 
