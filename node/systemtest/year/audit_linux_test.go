@@ -42,18 +42,23 @@ type inspection struct {
 
 	warnings   []fleet.Warning
 	failures   []string // the IDs of the runs with a failure event
-	complaints [][2]string
+	complaints []complaint
 }
 
+// A complaint becomes a violation of its check if it lasts.
+type complaint struct{ check, text string }
+
 func (i *inspection) complain(check, format string, args ...any) {
-	i.complaints = append(i.complaints, [2]string{check, fmt.Sprintf(format, args...)})
+	i.complaints = append(i.complaints, complaint{check, fmt.Sprintf(format, args...)})
 }
 
 // audit checks the fleet as it is, ends all faults, and checks it again.
 func (y *year) audit([]string) error {
 	if y.disturbed {
-		y.inspect(false, time.Minute)
+		y.inspect(time.Minute)
 	}
+
+	// Do what an administrator does after an incident.
 	testcheck.NoError(y.T, errors.Join(y.heal(nil), y.bootAll(nil)))
 	y.disturbed = false
 	if _, err := os.Stat(y.nextRootKey()); err == nil {
@@ -62,68 +67,83 @@ func (y *year) audit([]string) error {
 	y.insist("resume automation", func() error { return y.as(admin, backups.Resume) })
 	y.insist("run a command on every host", y.probe)
 	testcheck.NoError(y.T, y.settle(nil))
+
 	began := y.Now()
 	y.renewReports()
 	y.pass(20 * time.Second)
-	y.inspect(true, 5*time.Minute)
+	y.inspect(5 * time.Minute)
 	y.checkResources()
+
 	y.world.Lock()
 	defer y.world.Unlock()
 	y.audited, y.lastSync = began, y.Now()
 	return nil
 }
 
+// probe returns an error unless a new command succeeds on every host.
 func (y *year) probe() error {
 	if err := y.run([]string{admin, "all", "ok"}); err != nil {
 		return err
 	}
 	j := y.lastJob(func(*job) bool { return true })
 	y.pass(2 * sim.RunTime)
+
 	for _, host := range yearHosts {
-		if !y.succeeded(host, func(r *jobRun) bool { return r.job == j }) {
+		if !y.succeeded(host, runOf(j)) {
 			return fmt.Errorf("%s did not run it; its agent: %v", host, y.machine(host).startErr)
 		}
 	}
 	return nil
 }
 
+// succeeded reports whether a matching run has really succeeded on a host.
 func (y *year) succeeded(host string, match func(*jobRun) bool) bool {
 	y.world.Lock()
 	defer y.world.Unlock()
 	return slices.ContainsFunc(y.runsOn(host, match), func(r *jobRun) bool { return r.succeeded })
 }
 
-func (y *year) inspect(healthy bool, patience time.Duration) {
+// inspect repeats inspections until one has no complaint. A disturbed fleet may be unreadable or
+// late, but must not say anything untrue.
+func (y *year) inspect(patience time.Duration) {
 	for end := time.Now().Add(patience); !y.T.Failed(); y.pass(10 * time.Second) {
-		i := &inspection{year: y, healthy: healthy}
-		err := y.as(admin, func(ctx context.Context, c *client.Client) error {
-			i.ctx, i.c = ctx, c
-			for _, check := range []func() error{i.readWarnings, i.checkWrites, i.checkCommands, i.checkWindows, i.checkAssociations, i.checkPatches} {
-				if err := check(); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil && healthy {
+		i := &inspection{year: y, healthy: !y.disturbed}
+		if err := y.as(admin, i.checkAll); err != nil && i.healthy {
 			i.complain("outage", "cannot read the fleet: %v", err)
 		}
+
 		if len(i.complaints) == 0 {
 			return
 		}
 		if time.Now().After(end) {
-			y.violated(i.complaints[0][0], "%s\nall complaints: %q\nwarnings: %+v", i.complaints[0][1], i.complaints, i.warnings)
+			first := i.complaints[0]
+			y.violated(first.check, "%s\nall complaints: %q\nwarnings: %+v", first.text, i.complaints, i.warnings)
 		}
 	}
 }
 
+// checkAll returns an error only if it cannot read the fleet.
+func (i *inspection) checkAll(ctx context.Context, c *client.Client) error {
+	i.ctx, i.c = ctx, c
+	checks := []func() error{i.readWarnings, i.checkWrites, i.checkCommands, i.checkWindows, i.checkAssociations, i.checkPatches}
+	for _, check := range checks {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readWarnings reads what the fleet has told its operators: its warnings, and the failures since the last audit.
 func (i *inspection) readWarnings() error {
 	status, err := voters.Status(i.ctx, i.c)
 	if err != nil {
 		return err
 	}
 	i.warnings = status.Warnings
-	return i.c.Events(i.ctx, fleet.ListEventsRequest{On: []string{"failure"}, Since: fleet.InstantOf(i.audited.UnixNano())}, func(batch *client.EventBatch) error {
+
+	req := fleet.ListEventsRequest{On: []string{"failure"}, Since: fleet.InstantOf(i.audited.UnixNano())}
+	return i.c.Events(i.ctx, req, func(batch *client.EventBatch) error {
 		for _, e := range batch.Events {
 			i.failures = append(i.failures, e.Text("window-execution-id")+e.Text("execution-id"))
 		}
@@ -142,6 +162,7 @@ func (i *inspection) checkWrites() error {
 	if err != nil {
 		return err
 	}
+
 	for _, key := range i.model.keys() {
 		if possible := i.model.since(key, i.Now()); !slices.Contains(possible, stored[key]) {
 			i.violated("lost", "%s is %q, want one of %q", key, stored[key], possible)
@@ -154,49 +175,60 @@ func (i *inspection) checkWrites() error {
 
 // readKeys returns the fleet's values of the model's keys.
 func (i *inspection) readKeys() (map[string]string, error) {
-	stored, yes := map[string]string{}, map[bool]string{true: "yes"}
-	nodes, err1 := targets.Describe(i.ctx, i.c, fleet.DescribeNodesRequest{})
+	stored := map[string]string{}
+
+	nodes, nodesErr := targets.Describe(i.ctx, i.c, fleet.DescribeNodesRequest{})
 	for _, n := range nodes {
 		for key, value := range n.Labels {
 			stored[key+"/"+n.Name] = value
 		}
-		stored["voter/"+n.Name] = yes[n.Role == "voter"]
+		stored["voter/"+n.Name] = yesIf(n.Role == "voter")
 	}
-	roles, err2 := access.Roles(i.ctx, i.c)
+
+	roles, rolesErr := access.Roles(i.ctx, i.c)
 	for _, r := range roles {
 		stored["role/"+r.Name] = r.Description
 	}
-	people, err3 := access.Operators(i.ctx, i.c)
-	if err3 == nil {
+
+	people, peopleErr := access.Operators(i.ctx, i.c)
+	if peopleErr == nil {
 		for _, o := range people.Operators {
 			stored["person/"+string(o.Name)] = "yes"
 		}
 	}
-	values, err4 := params.Get(i.ctx, i.c, "/", nil, true)
+
+	values, parametersErr := params.Get(i.ctx, i.c, "/", nil, true)
 	for _, v := range values {
 		stored["parameter"+v.Name] = string(v.Bytes())
 	}
-	all, err5 := windows.List(i.ctx, i.c)
-	for _, w := range all {
-		stored["definition/"+w.Name], stored["paused/"+w.Name] = w.Description, yes[w.Paused]
+
+	allWindows, windowsErr := windows.List(i.ctx, i.c)
+	for _, w := range allWindows {
+		stored["definition/"+w.Name] = w.Description
+		stored["paused/"+w.Name] = yesIf(w.Paused)
 	}
-	states, err6 := associations.List(i.ctx, i.c)
-	for _, a := range states {
-		stored["definition/"+a.Name], stored["paused/"+a.Name] = a.Description, yes[a.Paused]
+
+	allAssociations, associationsErr := associations.List(i.ctx, i.c)
+	for _, a := range allAssociations {
+		stored["definition/"+a.Name] = a.Description
+		stored["paused/"+a.Name] = yesIf(a.Paused)
 	}
-	freezes, err7 := definitions.List(i.ctx, i.c, fleet.FreezeType)
-	stored["freeze"] = yes[len(freezes) > 0]
-	var err8 error
-	if _, used := i.model.save(i.Now())["snapshot"]; used {
+
+	freezes, freezesErr := definitions.List(i.ctx, i.c, fleet.FreezeType)
+	stored["freeze"] = yesIf(len(freezes) > 0)
+
+	var snapshotsErr error
+	if slices.Contains(i.model.keys(), "snapshot") {
 		var sets []*snapshots.View
-		sets, err8 = snapshots.List(i.ctx, i.c)
+		sets, snapshotsErr = snapshots.List(i.ctx, i.c)
 		for _, s := range sets {
 			if slices.Contains(s.Labels, "prod") {
 				stored["snapshot"] = s.Name
 			}
 		}
 	}
-	return stored, errors.Join(err1, err2, err3, err4, err5, err6, err7, err8)
+
+	return stored, errors.Join(nodesErr, rolesErr, peopleErr, parametersErr, windowsErr, associationsErr, freezesErr, snapshotsErr)
 }
 
 // keptFor is how long the fleet must remember a command or run.
@@ -205,20 +237,25 @@ const keptFor = 25 * sim.Day
 // checkCommands compares the results of commands and runbooks with what the machines did.
 func (i *inspection) checkCommands() error {
 	for _, j := range i.jobs {
-		if j.sent.Before(i.audited.Add(-time.Hour)) && j.execution == "" || i.Now().Sub(j.sent) > keptFor || j.command == "" && j.execution == "" {
+		acknowledged := j.command != "" || j.execution != ""
+		alreadyAudited := j.execution == "" && j.sent.Before(i.audited.Add(-time.Hour)) // a runbook can wait for days
+		if !acknowledged || alreadyAudited || i.Now().Sub(j.sent) > keptFor {
 			continue
 		}
+
 		succeeded, ended, err := i.resultOf(j)
 		if fleet.KindOf(err) == fleet.NotFound {
 			if j.sent.After(i.rebuilt) {
 				i.violated("lost", "the fleet does not know %+v", *j)
 			}
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
+
 		for _, host := range succeeded {
-			if !i.succeeded(host, func(r *jobRun) bool { return r.job == j }) {
+			if !i.succeeded(host, runOf(j)) {
 				i.violated("untrue", "%+v is a Success on %s, but did not succeed there", *j, host)
 			}
 		}
@@ -238,18 +275,27 @@ func (i *inspection) resultOf(j *job) (succeeded []string, ended bool, _ error) 
 		}
 		return i.claimed(j, &found[0], j.sent), found[0].Ended != 0, nil
 	}
+
 	d, err := run.Describe(i.ctx, i.c, j.command)
 	if err != nil {
 		return nil, false, err
 	}
 	for _, host := range yearHosts {
 		at := slices.IndexFunc(d.CommandInvocations, func(inv ssm.CommandInvocation) bool { return inv.InstanceName == host })
-		if at >= 0 && d.CommandInvocations[at].Status == "Success" {
+		if at < 0 {
+			if i.covers(j, host, j.sent) {
+				i.violated("due", "%+v leaves out %s", *j, host)
+			}
+			continue
+		}
+
+		switch d.CommandInvocations[at].Status {
+		case "Success":
 			succeeded = append(succeeded, host)
-		} else if at >= 0 && d.CommandInvocations[at].Status == "InProgress" && i.healthy && i.succeeded(host, func(r *jobRun) bool { return r.job == j }) {
-			i.complain("due", "%+v has succeeded on %s, but is still in progress", *j, host)
-		} else if at < 0 && i.covers(j, host, j.sent) {
-			i.violated("due", "%+v leaves out %s", *j, host)
+		case "InProgress":
+			if i.healthy && i.succeeded(host, runOf(j)) {
+				i.complain("due", "%+v has succeeded on %s, but is still in progress", *j, host)
+			}
 		}
 	}
 	return succeeded, run.IsFinal(d.Command.Status), nil
@@ -262,7 +308,10 @@ func (i *inspection) covers(j *job, host string, t time.Time) bool {
 
 // claimed returns the hosts on which a job must have succeeded, if its run says so.
 func (i *inspection) claimed(j *job, r *fleet.ExecutionView, since time.Time) []string {
-	return slices.DeleteFunc(slices.Clone(yearHosts), func(host string) bool { return r.Status != fleet.ExecutionSuccess || !i.covers(j, host, since) })
+	if r.Status != fleet.ExecutionSuccess {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(yearHosts), func(host string) bool { return !i.covers(j, host, since) })
 }
 
 // checkWindows requires for each night since the last audit that a window ran on its hosts, was
@@ -272,14 +321,17 @@ func (i *inspection) checkWindows() error {
 		if i.model.may("definition/"+name, "", i.Now()) {
 			continue
 		}
+
 		history, err := i.c.Executions(i.ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, 100)
 		if err != nil {
 			return err
 		}
 		slices.Reverse(history)
 		history = slices.DeleteFunc(history, func(r fleet.ExecutionView) bool { return r.StartedBy != "" })
+
 		for due := nightOf(i.audited); due.Before(i.Now()); due = due.Add(sim.Day) {
-			if token, certain := i.model.certain("definition/"+name, due.Add(-time.Minute)); certain && due.After(i.audited) {
+			token, certain := i.model.certain("definition/"+name, due.Add(-time.Minute))
+			if certain && due.After(i.audited) {
 				i.checkNight(i.jobs[token], due, history)
 			}
 		}
@@ -296,6 +348,8 @@ func (i *inspection) checkNight(j *job, due time.Time, history []fleet.Execution
 		}
 		return
 	}
+
+	// A later run accounts for this night only if it says that runs were missed or skipped.
 	r := &history[at]
 	held := i.model.may("paused/"+j.name, "yes", due) || i.model.may("freeze", "yes", due)
 	switch {
@@ -312,6 +366,7 @@ func (i *inspection) checkNight(j *job, due time.Time, history []fleet.Execution
 			i.complain("due", "a run of window %s has not ended: %+v", j.name, *r)
 		}
 	case r.Status == fleet.ExecutionSkipped && (held || strings.Contains(r.Reason, "it overlaps run")):
+		// A person has caused this, so it needs no warning.
 	case i.healthy && !slices.Contains(i.failures, r.ExecutionId) && !i.warns(j.name) && !i.rebuilt.After(due):
 		i.complain("due", "nobody was told about %+v", *r)
 	}
@@ -324,6 +379,7 @@ func (i *inspection) checkAssociations() error {
 		if i.healthy && v.ActiveVersion != v.Version && !v.Paused && !associations.Busy(&v) && !i.warns(v.Name) {
 			i.complain("due", "the change of an association is not in effect, without a warning: %+v, rollout %+v", v, v.Rollout)
 		}
+
 		if v.ActiveVersion == 0 {
 			continue
 		}
@@ -331,41 +387,61 @@ func (i *inspection) checkAssociations() error {
 			i.checkShop(&v)
 			continue
 		}
-		active, err := associations.Active(i.ctx, i.c, &v)
-		if err != nil {
+		if err := i.checkAssociationHosts(&v); err != nil {
 			return err
-		}
-		hosts, err := i.c.AssociationHosts(i.ctx, fleet.DescribeAssociationHostsRequest{Name: v.Name})
-		if err != nil {
-			return err
-		}
-		j := i.jobs[active.Description]
-		for _, host := range yearHosts {
-			var h fleet.AssociationHost
-			if at := slices.IndexFunc(hosts, func(h fleet.AssociationHost) bool { return h.Host == host }); at >= 0 {
-				h = hosts[at]
-			}
-			switch {
-			case associations.Compliant(&h) && !i.hasState(j, host):
-				i.complain("untrue", "%s lacks %s, but the fleet says %+v", host, j.token, h)
-			case !i.healthy || v.Paused || associations.Busy(&v) || i.warns(v.Name) || !i.covers(j, host, i.Now()):
-			case h.Status == "" || h.Status == fleet.SyncUnknown && h.Reported != fleet.SyncUnknown: // a host reports an interrupted run as unknown
-				i.complain("due", "%s has no result of %s and no warning: %+v", host, v.Name, h)
-			}
 		}
 	}
 	return err
 }
 
+// checkAssociationHosts checks each host's status for the active version of an association.
+func (i *inspection) checkAssociationHosts(v *fleet.AssociationView) error {
+	active, err := associations.Active(i.ctx, i.c, v)
+	if err != nil {
+		return err
+	}
+	hosts, err := i.c.AssociationHosts(i.ctx, fleet.DescribeAssociationHostsRequest{Name: v.Name})
+	if err != nil {
+		return err
+	}
+
+	j := i.jobs[active.Description]
+	resultsAreDue := i.healthy && !v.Paused && !associations.Busy(v) && !i.warns(v.Name)
+	for _, host := range yearHosts {
+		var h fleet.AssociationHost
+		if at := slices.IndexFunc(hosts, func(h fleet.AssociationHost) bool { return h.Host == host }); at >= 0 {
+			h = hosts[at]
+		}
+
+		// A host reports an interrupted run as unknown, and that counts as a result.
+		noResult := h.Status == "" || (h.Status == fleet.SyncUnknown && h.Reported != fleet.SyncUnknown)
+		switch {
+		case associations.Compliant(&h) && !i.hasState(j, host):
+			i.complain("untrue", "%s lacks %s, but the fleet says %+v", host, j.token, h)
+		case resultsAreDue && noResult && i.covers(j, host, i.Now()):
+			i.complain("due", "%s has no result of %s and no warning: %+v", host, v.Name, h)
+		}
+	}
+	return nil
+}
+
 // hasState reports whether a machine has applied an association, unless a person has undone that since its last due time.
 func (y *year) hasState(j *job, host string) bool {
 	if j.kind == onceJob {
-		return y.succeeded(host, func(r *jobRun) bool { return r.job == j })
+		return y.succeeded(host, runOf(j))
 	}
+	if j.mode == "fail" {
+		return false
+	}
+
 	y.world.Lock()
 	defer y.world.Unlock()
-	for _, m := range []*simulatedMachine{y.machines[host], y.machines["copy"]} {
-		if m != nil && m.host == host && j.mode != "fail" && (m.files[j.name] == j.token || y.Now().Sub(m.drifted[j.name]) < associationInterval+time.Hour) {
+	for _, m := range []*simulatedMachine{y.machines[host], y.machines[cloneName]} {
+		if m == nil || m.host != host {
+			continue
+		}
+		driftedRecently := y.Now().Sub(m.drifted[j.name]) < associationInterval+time.Hour
+		if m.files[j.name] == j.token || driftedRecently {
 			return true
 		}
 	}
@@ -378,6 +454,7 @@ func (i *inspection) checkPatches() error {
 	if err != nil {
 		return err
 	}
+
 	i.world.Lock()
 	defer i.world.Unlock()
 	for _, v := range s.Hosts {
@@ -402,15 +479,24 @@ func (y *year) checkResources() {
 	runtime.ReadMemStats(&stats)
 	files, err := os.ReadDir("/proc/self/fd")
 	testcheck.NoError(y.T, err)
+
 	now := resources{heapMiB: int(stats.HeapAlloc >> 20), files: len(files), goroutines: runtime.NumGoroutine()}
 	for _, name := range yearHosts {
 		s := y.diskSpace(name)
 		now.diskMiB = max(now.diskMiB, int(s.Blocks-s.Bfree)*int(s.Bsize)>>20)
 	}
-	if fmt.Printf("  resources %+v\n", now); y.first == (resources{}) {
+	fmt.Printf("  resources %+v\n", now)
+	if y.first == (resources{}) {
 		y.first = now
 	}
-	if now.heapMiB > y.first.heapMiB+32 || now.diskMiB > y.first.diskMiB+16 || now.files > y.first.files+24 || now.goroutines > y.first.goroutines*3/2 {
-		y.violated("bounded", "the fleet used %+v, and now uses %+v", y.first, now)
+
+	limit := resources{
+		heapMiB:    y.first.heapMiB + 32,
+		diskMiB:    y.first.diskMiB + 16,
+		files:      y.first.files + 24,
+		goroutines: y.first.goroutines * 3 / 2,
+	}
+	if now.heapMiB > limit.heapMiB || now.diskMiB > limit.diskMiB || now.files > limit.files || now.goroutines > limit.goroutines {
+		y.violated("bounded", "the fleet used %+v, and now uses %+v; want at most %+v", y.first, now, limit)
 	}
 }

@@ -104,7 +104,10 @@ func (y *year) newCommit(c commit, edits string) commit {
 
 func (y *year) lastCommit() commit {
 	if len(y.commits) == 0 {
-		return commit{parameter: "first", value: "first", steps: "first", label: "first", hosts: strings.Join(yearHosts, ","), lists: y.T.TempDir()}
+		return commit{
+			parameter: "first", value: "first", steps: "first", label: "first",
+			hosts: strings.Join(yearHosts, ","), lists: y.T.TempDir(),
+		}
 	}
 	return y.commits[len(y.commits)-1]
 }

@@ -33,17 +33,8 @@ var yearFaults = []action{
 	{name: "crash", weight: 5, arguments: anyHost, do: disturbing((*year).powerOff)},
 	{name: "boot", weight: 5, do: (*year).bootAll, always: true},
 	{name: "reboot", weight: 2, arguments: anyHost, do: disturbing((*year).reboot)},
-	{name: "isolate", weight: 3, arguments: anyHost, do: disturbing(func(y *year, args []string) error {
-		y.Net.Isolate(y.Hosts[args[0]])
-		return nil
-	})},
-	{name: "cut", weight: 2, arguments: anyHost + " " + anyHost, do: disturbing(func(y *year, args []string) error {
-		if args[0] == args[1] {
-			return errSkipped
-		}
-		y.Net.CutOneWay(y.Hosts[args[0]], y.Hosts[args[1]])
-		return nil
-	})},
+	{name: "isolate", weight: 3, arguments: anyHost, do: disturbing((*year).isolate)},
+	{name: "cut", weight: 2, arguments: anyHost + " " + anyHost, do: disturbing((*year).cutOneWay)},
 	{name: "fill", weight: 2, arguments: anyHost, do: disturbing((*year).fill)},
 	{name: "skew", weight: 2, arguments: anyHost + " 10m|-10m|50h|-50h", do: disturbing((*year).skewOne)},
 	{name: "clone", weight: 1, arguments: anyHost, do: disturbing((*year).startClone)},
@@ -54,11 +45,26 @@ var yearFaults = []action{
 	{name: "blackout", weight: 3, arguments: anyHost + " once|twice", do: (*year).restoreInBlackout},
 }
 
+// disturbing marks an action after which the fleet is not healthy until the next audit.
 func disturbing(do func(*year, []string) error) func(*year, []string) error {
 	return func(y *year, args []string) error {
 		y.disturbed = true
 		return do(y, args)
 	}
+}
+
+func (y *year) isolate(args []string) error {
+	y.Net.Isolate(y.Hosts[args[0]])
+	return nil
+}
+
+func (y *year) cutOneWay(args []string) error {
+	from, to := args[0], args[1]
+	if from == to {
+		return errSkipped
+	}
+	y.Net.CutOneWay(y.Hosts[from], y.Hosts[to])
+	return nil
 }
 
 // diskImage is the content of a data directory.
@@ -82,12 +88,14 @@ func (y *year) image(name string) diskImage {
 	return image
 }
 
+// writeImage replaces the content of a host's disk, which is then no longer full.
 func (y *year) writeImage(name string, image diskImage) {
 	testcheck.NoError(y.T, y.resize(name, hostDisk))
 	old, err := filepath.Glob(y.DataDir(name + "/*"))
 	for _, path := range old {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
+
 	for _, path := range image.dirs {
 		err = errors.Join(err, os.MkdirAll(y.DataDir(name+"/"+path), 0o700))
 	}
@@ -100,24 +108,31 @@ func (y *year) writeImage(name string, image diskImage) {
 // powerOff undoes what the agent writes while it stops. The journal also loses what was not synced.
 func (y *year) powerOff(args []string) error {
 	name, m := args[0], y.machine(args[0])
-	image, full := y.image(name), y.diskSpace(name).Bavail == 0
+	image := y.image(name)
+	full := y.diskSpace(name).Bavail == 0
+
 	y.world.Lock()
 	m.off, m.downByFleet = true, false
 	y.world.Unlock()
 	m.newBoot()
-	if m.wentDown(); y.Nodes[name] == nil {
+	m.wentDown()
+	if y.Nodes[name] == nil {
 		return nil
 	}
+
 	if synced, ok := y.SyncedJournalSize(name); ok {
-		image.files["journal"] = image.files["journal"][:min(int64(len(image.files["journal"])), synced)]
+		journal := image.files["journal"]
+		image.files["journal"] = journal[:min(int64(len(journal)), synced)]
 	}
 	y.Crash(name)
-	if y.writeImage(name, image); full {
+	y.writeImage(name, image)
+	if full {
 		return y.fill(args)
 	}
 	return nil
 }
 
+// bootAll turns all machines on. Their agents start when time next passes.
 func (y *year) bootAll([]string) error {
 	y.world.Lock()
 	defer y.world.Unlock()
@@ -152,6 +167,7 @@ func (y *year) fill(args []string) error {
 	return y.resize(args[0], fmt.Sprint("nr_blocks=", s.Blocks-s.Bfree))
 }
 
+// setClocks gives every host the right time.
 func (y *year) setClocks() {
 	for name := range y.Hosts {
 		y.SetSkew(name, time.Until(y.Now()))
@@ -168,22 +184,30 @@ func (y *year) skewOne(args []string) error {
 
 // startClone boots a copy of a host's disk on another machine.
 func (y *year) startClone(args []string) error {
-	if y.Hosts["copy"] != nil {
+	if y.Hosts[cloneName] != nil {
 		return errSkipped
 	}
-	y.PrepareDisk(y.DataDir("copy"))
-	y.writeImage("copy", y.image(args[0]))
-	y.EditMachine("copy", sim.MovedToAnotherMachine)
-	y.Hosts["copy"], y.Levels["copy"] = y.Net.Host(fmt.Sprint("10.0.1.", len(y.machines))), y.Levels[args[0]]
-	y.SetSkew("copy", time.Until(y.Now()))
+
+	host := args[0]
+	y.PrepareDisk(y.DataDir(cloneName))
+	y.writeImage(cloneName, y.image(host))
+	y.EditMachine(cloneName, sim.MovedToAnotherMachine)
+	y.Hosts[cloneName] = y.Net.Host(fmt.Sprint("10.0.1.", len(y.machines)))
+	y.Levels[cloneName] = y.Levels[host]
+	y.SetSkew(cloneName, time.Until(y.Now()))
+
 	y.world.Lock()
 	defer y.world.Unlock()
-	original, m := y.machines[args[0]], newMachine(y, "copy")
-	m.host, m.level, m.summary, m.files = original.host, original.level, original.summary, maps.Clone(original.files)
+	original, m := y.machines[host], newMachine(y, cloneName)
+	m.host = original.host
+	m.level = original.level
+	m.summary = original.summary
+	m.drained = original.drained
+	m.files = maps.Clone(original.files)
 	for _, r := range original.runs { // the copy continues what the disk has left to do
-		m.runs = append(m.runs, &jobRun{job: r.job, command: r.command, began: r.began, boot: -1, rebooting: r.rebooting})
+		m.runs = append(m.runs, &jobRun{job: r.job, command: r.command, began: r.began, boot: inherited, rebooting: r.rebooting})
 	}
-	y.machines["copy"], m.drained = m, original.drained
+	y.machines[cloneName] = m
 	return nil
 }
 
@@ -191,14 +215,16 @@ func (y *year) startClone(args []string) error {
 func (y *year) heal([]string) (err error) {
 	y.Net.HealAll()
 	y.setClocks()
-	if y.Hosts["copy"] != nil {
-		err = y.powerOff([]string{"copy"})
-		delete(y.Hosts, "copy")
+
+	if y.Hosts[cloneName] != nil {
+		err = y.powerOff([]string{cloneName})
+		delete(y.Hosts, cloneName)
 		y.world.Lock()
-		y.machines["copy "+y.newToken()] = y.machines["copy"] // its runs still count
-		delete(y.machines, "copy")
+		y.machines[cloneName+" "+y.newToken()] = y.machines[cloneName] // its runs still count
+		delete(y.machines, cloneName)
 		y.world.Unlock()
 	}
+
 	for name := range y.Hosts {
 		err = errors.Join(err, y.resize(name, hostDisk))
 	}
@@ -213,15 +239,18 @@ func (y *year) takeBackup([]string) error {
 	key, err := age.GenerateX25519Identity()
 	testcheck.NoError(y.T, err)
 	path := filepath.Join(y.Dir, y.newToken()+".backup")
-	if err := y.as(admin, func(ctx context.Context, c *client.Client) error {
+	err = y.as(admin, func(ctx context.Context, c *client.Client) error {
 		_, err := backups.Create(ctx, c, y.Credential, path, backups.Extras{}, []age.Recipient{key.Recipient()}, y.Now())
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
+
 	file, err := os.ReadFile(path)
 	testcheck.NoError(y.T, err)
-	if y.lastBackup, err = backup.Read(bytes.NewReader(file), key); err != nil {
+	y.lastBackup, err = backup.Read(bytes.NewReader(file), key)
+	if err != nil {
 		y.violated("lost", "the backup cannot be read: %v", err)
 	}
 	y.backedUp = y.model.save(y.Now())
@@ -233,28 +262,38 @@ func (y *year) rebuild(on string, begin func() error) error {
 	if _, err := os.Stat(y.nextRootKey()); err == nil {
 		return errSkipped // the audit must first find out which root key is current
 	}
+
+	// Lose the quorum.
 	err := y.heal(nil)
 	for _, name := range append(y.voters(), on) {
 		err = errors.Join(err, y.powerOff([]string{name}))
 	}
 	testcheck.NoError(y.T, err)
+
 	delete(y.Levels, on) // this release restores
 	y.disturbed = true
 	if err := begin(); err != nil {
 		y.violated("outage", "the fleet cannot be rebuilt on %s: %v", on, err)
 		return err
 	}
+
+	// The fleet now has one voter. All other hosts are upgraded to its release.
 	for _, name := range yearHosts {
-		y.model.set("voter/"+name, map[bool]string{true: "yes"}[name == on])
-		if delete(y.Levels, name); y.Nodes[name] != nil && y.Nodes[name].QuorumRole.Level() < entry.MaxLevel {
+		y.model.set("voter/"+name, yesIf(name == on))
+		delete(y.Levels, name)
+		if n := y.Nodes[name]; n != nil && n.QuorumRole.Level() < entry.MaxLevel {
 			y.stopAgent(name, 0)
 		}
 	}
+
+	// The new voter must work before the former ones return.
 	y.world.Lock()
-	y.machines[on].off, y.rebuilt = false, y.Now()
+	y.machines[on].off = false
+	y.rebuilt = y.Now()
 	y.world.Unlock()
 	y.pass(15 * time.Second)
 	y.insist("write on the new voter", y.writeAfterRebuild)
+
 	testcheck.NoError(y.T, y.bootAll(nil))
 	y.disturbed = false
 	y.insist("add voters", func() error { return y.addTwoVoters(on) })
@@ -268,8 +307,11 @@ func (y *year) addTwoVoters(first string) error {
 		if plan != nil {
 			_, err = r.Commit(ctx, plan, false)
 		}
+
+		// Even a change that failed may have taken effect.
 		for _, name := range others {
-			if y.model.allow("voter/"+name, "yes"); err == nil {
+			y.model.allow("voter/"+name, "yes")
+			if err == nil {
 				y.model.set("voter/"+name, "yes")
 			}
 		}
@@ -291,16 +333,22 @@ func (y *year) insist(what string, do func() error) {
 	}
 }
 
+// restoreBackup takes a host, and whether automation is then paused or running.
 func (y *year) restoreBackup(args []string) error {
 	if y.lastBackup == nil {
 		return errSkipped
 	}
+
 	on := args[0]
 	return y.rebuild(on, func() error {
 		testcheck.NoError(y.T, os.RemoveAll(y.DataDir(on+"/quorum")))
 		o := enrollment.RestoreOptions{Backup: y.lastBackup, DataDir: y.DataDir(on), Now: y.Now, Dial: y.Hosts[on].DialContext}
 		o.File, o.Root = y.RootKey()
-		o.Confirm = func(r *enrollment.Recoverable) error { r.AutomationPaused = args[1] == "paused"; return nil }
+		o.Confirm = func(r *enrollment.Recoverable) error {
+			r.AutomationPaused = args[1] == "paused"
+			return nil
+		}
+
 		r, err := enrollment.RestoreFleet(y.T.Context(), o)
 		if err != nil {
 			return err

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -36,7 +37,13 @@ const (
 	// previousRelease, as the first step, starts the hosts at the previous feature level.
 	previousRelease = "previous-release"
 
-	hostDisk = "size=1g,mode=700"
+	// cloneName is the machine that boots a copy of a host's disk. There is at most one at a time.
+	cloneName = "copy"
+
+	// notDone marks a step in the output that was skipped or returned an error.
+	notDone = "NOT DONE"
+
+	hostDisk = "size=1g,mode=700" // the mount options of a disk that is not full
 )
 
 var (
@@ -49,11 +56,14 @@ var (
 // An action is a kind of step.
 type action struct {
 	name      string
-	weight    int
+	weight    int    // how often a seed draws it, relative to the others
 	arguments string // the choices for each, such as "n1|n2 a|b"
 	do        func(y *year, args []string) error
 	always    bool // every seed has it
 }
+
+// allActions returns every action. A change of their order changes the steps of every seed.
+func allActions() []action { return slices.Concat(operations, yearFaults, yearDamage, passing) }
 
 // A year is a fleet with simulated machines, and its model. Only the fields below world are used
 // by the hosts' goroutines.
@@ -66,40 +76,52 @@ type year struct {
 	disturbed bool      // a fault was injected since the last audit
 	lastSync  time.Time // when all voters last had the same state
 	rebuilt   time.Time // by a restore or recovery
-	serial    int
+	serial    int       // of the newest token
 	first     resources // at the first audit
 
 	lastBackup *backup.Backup
-	backedUp   map[string][]string
+	backedUp   map[string][]string // the model's values at the last backup
 
 	world    sync.Mutex
 	machines map[string]*simulatedMachine
-	jobs     map[string]*job
-	commits  []commit // only the steps append to it
-	audited  time.Time
-	starts   map[string]int // manual starts of windows, by name and night
-	mirror   int            // the newest patch level
+	jobs     map[string]*job // by token
+	commits  []commit        // only the steps append to it
+	audited  time.Time       // when the last audit began to check the healthy fleet
+	starts   map[string]int  // manual starts of windows, by name and night
+	mirror   int             // the newest patch level
 	ranKinds map[jobKind]int
 }
 
-func runYear(t *testing.T, steps []yearStep) {
+// newYear starts three voters and three agents. The caller must call StopAll.
+func newYear(t *testing.T, atPreviousLevel bool) *year {
 	y := &year{
-		keys: map[string][]identity.PrivateKey{}, machines: map[string]*simulatedMachine{}, jobs: map[string]*job{}, starts: map[string]int{},
+		keys:     map[string][]identity.PrivateKey{},
+		machines: map[string]*simulatedMachine{},
+		jobs:     map[string]*job{},
+		starts:   map[string]int{},
 		ranKinds: map[jobKind]int{},
 	}
 	o := sim.Options{Levels: map[string]uint32{}, Configure: y.configure, Parts: y.detach, PrepareDisk: mountDisk(t)}
 	for _, name := range yearHosts {
 		y.machines[name] = newMachine(y, name)
-		if len(steps) > 0 && steps[0][0] == previousRelease {
+		if atPreviousLevel {
 			o.Levels[name] = entry.MaxLevel - 1
 		}
 	}
+
 	y.Fleet = sim.NewWith(t, 3, 3, o)
-	defer y.StopAll()
 	y.model = &model{now: y.Now, facts: map[string][]fact{}}
 	y.keys[admin] = []identity.PrivateKey{y.Credential.Key}
+	return y
+}
+
+// runYear takes the steps and a final audit, up to the first violation. The parent process reads what it prints.
+func runYear(t *testing.T, steps []yearStep) {
+	y := newYear(t, len(steps) > 0 && steps[0][0] == previousRelease)
+	defer y.StopAll()
 	y.populate()
-	actions, done := slices.Concat(operations, yearFaults, yearDamage, passing), 0
+
+	actions, done := allActions(), 0
 	for i, s := range append(steps, yearStep{"audit"}) {
 		if t.Failed() {
 			return
@@ -108,14 +130,16 @@ func runYear(t *testing.T, steps []yearStep) {
 		if s[0] == previousRelease {
 			continue
 		}
+
 		a := actions[slices.IndexFunc(actions, func(a action) bool { return a.name == s[0] })]
 		if err := a.do(y, s[1:]); err != nil {
-			fmt.Println("  NOT DONE:", err)
+			fmt.Printf("  %s: %v\n", notDone, err)
 		} else {
 			done++
 		}
 		y.pass(tick)
 	}
+
 	y.world.Lock()
 	defer y.world.Unlock()
 	fmt.Printf("SUMMARY %d days, %d steps done, processes %v\n", y.Now().Sub(y.Midnight)/sim.Day, done, y.ranKinds)
@@ -129,18 +153,21 @@ func mountDisk(t *testing.T) func(dir string) {
 	}
 }
 
+// populate creates the zones, the cluster and the people that the steps refer to.
 func (y *year) populate() {
 	y.AdvanceClocks(12 * time.Hour)
 	y.pass(15 * time.Second)
 	for _, name := range yearHosts[:3] {
 		y.model.set("voter/"+name, "yes")
 	}
+
 	for i, name := range yearHosts {
 		testcheck.NoError(y.T, y.label([]string{name, []string{"a", "b"}[i%2]}))
 		if slices.Contains(dbCluster, name) {
 			testcheck.NoError(y.T, errors.Join(y.tag(name, fleet.ClusterLabel, "db"), y.tag(name, fleet.MaxDownLabel, "1")))
 		}
 	}
+
 	for _, grant := range [][]string{{"alice", "all"}, {"bob", "a"}, {approver, "all"}} {
 		testcheck.NoError(y.T, errors.Join(y.grant(grant), y.hire(grant)))
 	}
@@ -149,7 +176,9 @@ func (y *year) populate() {
 
 func (y *year) configure(name string, c *node.Config) {
 	m := y.machine(name)
-	c.Starter, c.Simulation.BootSystem, c.Restart = m.start, m, true
+	c.Starter = m.start
+	c.Simulation.BootSystem = m
+	c.Restart = true
 	c.Inventory = filepath.Join(c.DataDir, "no-custom-inventory")
 	c.Settings = map[string]string{"machine": name}
 }
@@ -180,17 +209,25 @@ func (y *year) as(who string, do func(ctx context.Context, c *client.Client) err
 	for _, name := range y.voters() {
 		cred.Addresses = append(cred.Addresses, y.Address(name))
 	}
+
 	ctx, cancel := context.WithTimeout(y.T.Context(), 2*time.Minute)
 	defer cancel()
 	if y.disturbed { // waiting for a quorum that cannot return costs CPU time
 		ctx, cancel = context.WithTimeout(ctx, 8*time.Second)
 		defer cancel()
 	}
-	for _, cred.Key = range y.keys[who] {
+
+	// Use the first of the person's keys that can connect.
+	for _, key := range y.keys[who] {
+		cred.Key = key
 		var c *client.Client
-		if c, err = client.Open(ctx, cred, client.Options{
-			Dial: y.OperatorHost.DialContext, Now: y.Now, SeenTrust: y.seenTrust, KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { y.seenTrust = t.Raw() },
-		}); err == nil {
+		c, err = client.Open(ctx, cred, client.Options{
+			Dial:      y.OperatorHost.DialContext,
+			Now:       y.Now,
+			SeenTrust: y.seenTrust,
+			KeepTrust: func(_ fleet.PublicKey, t *identity.Trust) { y.seenTrust = t.Raw() },
+		})
+		if err == nil {
 			err = do(ctx, c)
 			c.Close()
 			break
@@ -217,10 +254,12 @@ func (y *year) pass(d time.Duration) {
 
 const bootTime = 10 * time.Second
 
+// supervise does one round of the work of a machine's service manager.
 func (y *year) supervise(m *simulatedMachine) {
 	y.world.Lock()
 	shutdown, off := m.shutdown, m.off
 	y.world.Unlock()
+
 	switch n := y.Nodes[m.name]; {
 	case shutdown && n != nil:
 		y.stopAgent(m.name, bootTime)
@@ -232,6 +271,7 @@ func (y *year) supervise(m *simulatedMachine) {
 			m.startAt, m.startErr = time.Now().Add(sim.RestartDelay), err
 			return
 		}
+
 		y.world.Lock()
 		defer y.world.Unlock()
 		m.downSince, m.downByFleet, m.startErr = time.Time{}, false, nil
@@ -243,8 +283,9 @@ func (y *year) stopAgent(name string, delay time.Duration) {
 	m, n := y.machine(name), y.Nodes[name]
 	m.wentDown()
 	if err := n.Stop(y.T.Context()); err != nil {
-		y.violated("outage", "%s: %v", name, err)
+		y.violated("outage", "%s does not stop in good order: %v", name, err)
 	}
+
 	y.Forget(name)
 	y.Hosts[name].Kill()
 	m.startAt = time.Now().Add(delay)
@@ -252,17 +293,26 @@ func (y *year) stopAgent(name string, delay time.Duration) {
 
 // settle waits until no machine has worked or rebooted for a while, but at most some minutes.
 func (y *year) settle([]string) error {
-	for quiet, end := 0, time.Now().Add(4*time.Minute); quiet < 6 && time.Now().Before(end) && !y.T.Failed(); quiet++ {
+	end := time.Now().Add(4 * time.Minute)
+	for quietSeconds := 0; quietSeconds < 6 && time.Now().Before(end) && !y.T.Failed(); quietSeconds++ {
 		y.pass(time.Second)
-		y.world.Lock()
-		for _, m := range y.machines {
-			if m.active > 0 || m.downByFleet && !m.off || y.Nodes[m.name] != nil && y.prepares(m.name) {
-				quiet = 0
-			}
+		if y.anyMachineIsBusy() {
+			quietSeconds = 0
 		}
-		y.world.Unlock()
 	}
 	return nil
+}
+
+func (y *year) anyMachineIsBusy() bool {
+	y.world.Lock()
+	defer y.world.Unlock()
+	for _, m := range y.machines {
+		rebooting := m.downByFleet && !m.off
+		if m.active > 0 || rebooting || (y.Nodes[m.name] != nil && y.prepares(m.name)) {
+			return true
+		}
+	}
+	return false
 }
 
 // prepares reports whether a command has its directory on a host. A patch step then asks the
@@ -292,19 +342,29 @@ func (y *year) renewReports() {
 // nightOf returns the time of the windows' scheduled run that is closest to t.
 func nightOf(t time.Time) time.Time { return t.Add(-2 * time.Hour).Round(sim.Day).Add(2 * time.Hour) }
 
+// passing has the actions that let time pass.
 var passing = []action{
-	{"wait", 10, "1s|2s|5s|20s", func(y *year, args []string) error {
-		d, err := time.ParseDuration(args[0])
-		y.pass(d)
-		return err
-	}, true},
-	{"settle", 1, "", (*year).settle, false},
-	{"night", 5, "", func(y *year, _ []string) error {
-		return y.leap(nightOf(y.Now().Add(13 * time.Hour)).Add(-15 * time.Second))
-	}, true},
-	{"days", 4, "1|2|5|12|40", func(y *year, args []string) error {
-		d, err := time.ParseDuration(args[0] + "h")
-		return errors.Join(err, y.leap(y.Now().Truncate(sim.Day).Add(24*d+12*time.Hour)))
-	}, true},
-	{"audit", 5, "", (*year).audit, true},
+	{name: "wait", weight: 10, arguments: "1s|2s|5s|20s", do: (*year).wait, always: true},
+	{name: "settle", weight: 1, do: (*year).settle},
+	{name: "night", weight: 5, do: (*year).leapToNight, always: true},
+	{name: "days", weight: 4, arguments: "1|2|5|12|40", do: (*year).leapDays, always: true},
+	{name: "audit", weight: 5, do: (*year).audit, always: true},
+}
+
+func (y *year) wait(args []string) error {
+	d, err := time.ParseDuration(args[0])
+	y.pass(d)
+	return err
+}
+
+// leapToNight goes to just before the windows are next due.
+func (y *year) leapToNight([]string) error {
+	return y.leap(nightOf(y.Now().Add(13 * time.Hour)).Add(-15 * time.Second))
+}
+
+// leapDays goes to noon, a number of days later.
+func (y *year) leapDays(args []string) error {
+	days, err := strconv.Atoi(args[0])
+	noon := y.Now().Truncate(sim.Day).Add(12 * time.Hour)
+	return errors.Join(err, y.leap(noon.Add(time.Duration(days)*sim.Day)))
 }

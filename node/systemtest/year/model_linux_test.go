@@ -31,7 +31,7 @@ func (m *model) allow(key, value string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.facts[key] == nil {
-		m.facts[key] = []fact{{}}
+		m.facts[key] = []fact{{}} // until now, the object did not exist
 	}
 	m.facts[key] = append(m.facts[key], fact{value: value, from: now})
 }
@@ -41,6 +41,8 @@ func (m *model) set(key string, values ...string) {
 	for _, v := range values {
 		m.allow(key, v)
 	}
+
+	// End all facts but those just added.
 	now := m.now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -52,7 +54,8 @@ func (m *model) set(key string, values ...string) {
 	}
 }
 
-// write records a change that do asks the fleet for.
+// write records a change that do asks the fleet for. A denial shows that it was not made. After any
+// other error, both the old and the new value remain possible.
 func (m *model) write(key, value string, do func() error) error {
 	m.allow(key, value)
 	err := do()
@@ -73,6 +76,7 @@ func (m *model) since(key string, t time.Time) (values []string) {
 	if m.facts[key] == nil {
 		return []string{""}
 	}
+
 	for _, f := range m.facts[key] {
 		if f.until.IsZero() || f.until.After(t) {
 			values = append(values, f.value)
@@ -82,6 +86,7 @@ func (m *model) since(key string, t time.Time) (values []string) {
 	return slices.Compact(values)
 }
 
+// may reports whether a key may have had a value at any time after t.
 func (m *model) may(key, value string, t time.Time) bool {
 	return slices.Contains(m.since(key, t), value)
 }
@@ -152,6 +157,7 @@ type certainty bool
 
 const possibly, certainly certainty = false, true
 
+// holds reports whether the values of a key since t pass a test.
 func (m *model) holds(c certainty, key string, t time.Time, test func(value string) bool) bool {
 	if c == certainly {
 		return !slices.ContainsFunc(m.since(key, t), func(v string) bool { return !test(v) })
@@ -161,13 +167,30 @@ func (m *model) holds(c certainty, key string, t time.Time, test func(value stri
 
 func is(want string) func(string) bool { return func(v string) bool { return v == want } }
 
+// selects reports whether a job's targets include a host.
 func (m *model) selects(c certainty, j *job, host string, t time.Time) bool {
 	return j.zone == "all" || m.holds(c, "zone/"+host, t, is(j.zone))
 }
 
 // permits reports whether a person's role covers a host. A role for a zone excludes the voters.
 func (m *model) permits(c certainty, who, host string, t time.Time) bool {
-	return who == admin || m.holds(c, "person/"+who, t, is("yes")) && m.holds(c, "role/"+who, t, func(zone string) bool {
-		return zone == "all" || m.holds(c, "zone/"+host, t, is(zone)) && m.holds(c, "voter/"+host, t, is(""))
-	})
+	if who == admin {
+		return true
+	}
+
+	coversHost := func(zone string) bool {
+		if zone == "all" {
+			return true
+		}
+		return m.holds(c, "zone/"+host, t, is(zone)) && m.holds(c, "voter/"+host, t, is(""))
+	}
+	return m.holds(c, "person/"+who, t, is("yes")) && m.holds(c, "role/"+who, t, coversHost)
+}
+
+// yesIf returns the model's value for a condition.
+func yesIf(condition bool) string {
+	if condition {
+		return "yes"
+	}
+	return ""
 }

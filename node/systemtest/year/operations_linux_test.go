@@ -16,6 +16,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/operator/access"
 	"fleet/node/operator/approvals"
 	"fleet/node/operator/associations"
@@ -46,6 +47,7 @@ const (
 	associationInterval = 6 * time.Hour
 )
 
+// operations has the actions of people. A choice that is listed twice is drawn twice as often.
 var operations = []action{
 	{name: "run", weight: 8, arguments: anyPerson + " " + anyZone + " ok|ok|fail|slow|reboot", do: (*year).run},
 	{name: "cancel", weight: 1, do: (*year).cancelLast},
@@ -85,6 +87,7 @@ func (y *year) change(who, key, value string, do func(context.Context, *client.C
 	})
 }
 
+// newToken returns a word that no other job, value or file has.
 func (y *year) newToken() string {
 	y.serial++
 	return fmt.Sprint("j", y.serial)
@@ -116,6 +119,7 @@ func (j *job) targets() []fleet.WindowTarget {
 	return []fleet.WindowTarget{{Labels: []fleet.LabelFilter{{Key: "zone", Values: []string{j.zone}}}}}
 }
 
+// sendCommand sends a command to the hosts of a job, and records its ID in the job.
 func (y *year) sendCommand(j *job, cmd *run.Command) error {
 	return y.as(j.who, func(ctx context.Context, c *client.Client) error {
 		if _, err := cmd.BindDocument(ctx, c); err != nil {
@@ -128,6 +132,7 @@ func (y *year) sendCommand(j *job, cmd *run.Command) error {
 		if _, err := cmd.Bind(ctx, c, hosts); err != nil {
 			return err
 		}
+
 		sent, err := cmd.Send(ctx, c)
 		y.world.Lock()
 		defer y.world.Unlock()
@@ -157,13 +162,16 @@ func (y *year) install(args []string) error {
 	if j.mode != "mirror" {
 		parameters["Snapshot"] = []string{j.mode}
 	}
-	return y.sendCommand(j, run.Document(patchspec.Document, parameters, run.Options{MaxErrors: fleet.Unlimited, DeliverWithin: run.PatchDelivery}))
+	options := run.Options{MaxErrors: fleet.Unlimited, DeliverWithin: run.PatchDelivery}
+	return y.sendCommand(j, run.Document(patchspec.Document, parameters, options))
 }
 
 func (y *year) scan([]string) error {
-	return y.sendCommand(&job{who: admin, zone: "all"}, run.Document(patchspec.Document, map[string][]string{"Operation": {patchspec.Scan}}, run.Options{}))
+	parameters := map[string][]string{"Operation": {patchspec.Scan}}
+	return y.sendCommand(&job{who: admin, zone: "all"}, run.Document(patchspec.Document, parameters, run.Options{}))
 }
 
+// publish puts a new patch on the mirror.
 func (y *year) publish([]string) error {
 	y.world.Lock()
 	defer y.world.Unlock()
@@ -176,13 +184,19 @@ func (y *year) snapshot([]string) error {
 	name := fmt.Sprint("level", y.mirror)
 	content := []byte(name)
 	path := filepath.Join(y.Dir, fleet.Sum(content).String())
-	manifest := fileset.NewManifest([]fileset.Entry{{Name: "kernel", File: fileset.File{SHA256: filepath.Base(path), Size: int64(len(content))}}})
+	kernel := fileset.File{SHA256: filepath.Base(path), Size: int64(len(content))}
+	manifest := fileset.NewManifest([]fileset.Entry{{Name: "kernel", File: kernel}})
+
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
-		s, err := snapshots.Begin(ctx, c, name, snapshots.Options{MaxAgeDays: 999, Transfer: stores.Transfer{Dial: y.OperatorHost.DialContext, Now: y.Now, Progress: func(string) {}}})
+		transfer := stores.Transfer{Dial: y.OperatorHost.DialContext, Now: y.Now, Progress: func(string) {}}
+		s, err := snapshots.Begin(ctx, c, name, snapshots.Options{MaxAgeDays: 999, Transfer: transfer})
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(os.WriteFile(path, content, 0o600), s.Describe(fleet.Sum(manifest.Encode()).String(), manifest.Size(), y.Midnight, nil, "a test")); err != nil {
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			return err
+		}
+		if err := s.Describe(fleet.Sum(manifest.Encode()).String(), manifest.Size(), y.Midnight, nil, "a test"); err != nil {
 			return err
 		}
 		if err := s.Upload(ctx, manifest, []string{path}); err != nil {
@@ -191,6 +205,7 @@ func (y *year) snapshot([]string) error {
 		if _, err := s.Finish(ctx); err != nil {
 			return err
 		}
+
 		return y.model.write("snapshot", name, func() error {
 			_, _, err := snapshots.Label(ctx, c, name, []string{"prod"}, false, y.Now())
 			return err
@@ -198,13 +213,23 @@ func (y *year) snapshot([]string) error {
 	})
 }
 
+// window defines a nightly window. It takes the name, the person, the zone and the mode.
 func (y *year) window(args []string) error {
 	j := y.newJob(windowJob, args[0], args[1:]...)
 	task := fleet.WindowTask{Name: "task", Document: "AWS-RunShellScript", Parameters: map[string][]string{"commands": {j.token}}}
 	if j.mode == "patch" {
-		task = fleet.WindowTask{Name: "task", Patch: fleet.PatchInstall, Parameters: map[string][]string{"Before": {j.token}}, MaxConcurrency: "3"}
+		parameters := map[string][]string{"Before": {j.token}}
+		task = fleet.WindowTask{Name: "task", Patch: fleet.PatchInstall, Parameters: parameters, MaxConcurrency: "3"}
 	}
-	w := &fleet.Window{Description: j.token, Schedule: sim.Nightly, Duration: "1h", Cutoff: "30m", Targets: j.targets(), Tasks: []fleet.WindowTask{task}}
+	w := &fleet.Window{
+		Description: j.token,
+		Schedule:    sim.Nightly,
+		Duration:    "1h",
+		Cutoff:      "30m",
+		Targets:     j.targets(),
+		Tasks:       []fleet.WindowTask{task},
+	}
+
 	return y.change(j.who, "definition/"+j.name, j.token, func(ctx context.Context, c *client.Client) error {
 		_, err := windows.Resolve(ctx, c, w)
 		if err == nil {
@@ -214,10 +239,12 @@ func (y *year) window(args []string) error {
 	})
 }
 
+// startWindow counts the start first, because it can take effect even if the request fails.
 func (y *year) startWindow(args []string) error {
 	y.world.Lock()
 	y.starts[args[0]+nightOf(y.Now()).String()]++
 	y.world.Unlock()
+
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
 		_, err := windows.Start(ctx, c, args[0], false)
 		return err
@@ -226,9 +253,14 @@ func (y *year) startWindow(args []string) error {
 
 func (y *year) putAssociation(j *job, schedule string) error {
 	a := &fleet.Association{
-		Description: j.token, Document: "AWS-RunShellScript", Parameters: map[string][]string{"commands": {j.token}}, Schedule: schedule, Targets: j.targets(),
+		Description:    j.token,
+		Document:       "AWS-RunShellScript",
+		Parameters:     map[string][]string{"commands": {j.token}},
+		Schedule:       schedule,
+		Targets:        j.targets(),
 		MaxConcurrency: "3",
 	}
+
 	return y.change(j.who, "definition/"+j.name, j.token, func(ctx context.Context, c *client.Client) error {
 		_, err := associations.Resolve(ctx, c, definitions.Store(ctx, c), a, y.Now())
 		if err == nil {
@@ -238,6 +270,7 @@ func (y *year) putAssociation(j *job, schedule string) error {
 	})
 }
 
+// associate defines an association that repeats. It takes the name, the person, the zone and the mode.
 func (y *year) associate(args []string) error {
 	return y.putAssociation(y.newJob(associationJob, args[0], args[1:]...), fmt.Sprintf("rate(%d hours)", associationInterval/time.Hour))
 }
@@ -246,6 +279,7 @@ func (y *year) once([]string) error {
 	return y.putAssociation(y.newJob(onceJob, fmt.Sprint("once", y.serial), admin, "all", "ok"), fleet.ScheduleOnce)
 }
 
+// drift edits by hand the file that an association keeps on a host.
 func (y *year) drift(args []string) error {
 	m := y.machine(args[0])
 	y.world.Lock()
@@ -277,13 +311,17 @@ func (y *year) removeDefinition(key, typ, name string) error {
 	})
 }
 
+// removeWork removes a window or association, and with it its pause.
 func (y *year) removeWork(args []string) error {
-	return y.model.write("paused/"+args[0], "", func() error { return y.removeDefinition("definition/"+args[0], typeOfWork(args[0]), args[0]) })
+	name := args[0]
+	return y.model.write("paused/"+name, "", func() error { return y.removeDefinition("definition/"+name, typeOfWork(name), name) })
 }
 
+// freeze starts a freeze that lasts longer than any simulation.
 func (y *year) freeze([]string) error {
+	period := fleet.FreezePeriod{From: y.Midnight, Until: y.Midnight.AddDate(9, 0, 0)}
 	return y.change(admin, "freeze", "yes", func(ctx context.Context, c *client.Client) error {
-		_, err := freezes.Put(ctx, c, "all", &fleet.Freeze{Periods: []fleet.FreezePeriod{{From: y.Midnight, Until: y.Midnight.AddDate(9, 0, 0)}}}, y.Now())
+		_, err := freezes.Put(ctx, c, "all", &fleet.Freeze{Periods: []fleet.FreezePeriod{period}}, y.Now())
 		return err
 	})
 }
@@ -292,14 +330,18 @@ func (y *year) thaw([]string) error { return y.removeDefinition("freeze", fleet.
 
 // runbook starts a run that needs approval before its job.
 func (y *year) runbook(args []string) error {
+	const askStep = "{name: ask, action: 'aws:approve', inputs: {Approvers: [" + approver + "]}}"
+	const jobStep = "{name: job, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, " +
+		"Targets: [{Key: 'tag:zone', Values: [%s]}], Parameters: {commands: [%s]}}}"
 	j := y.newJob(runbookJob, "", args[0], args[1], "ok")
 	zones := strings.Replace(j.zone, "all", "a, b", 1)
-	book := sim.Runbook("book-"+j.token, "{name: ask, action: 'aws:approve', inputs: {Approvers: ["+approver+"]}}",
-		fmt.Sprintf("{name: job, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Targets: [{Key: 'tag:zone', Values: [%s]}], Parameters: {commands: [%s]}}}", zones, j.token))
+	book := sim.Runbook("book-"+j.token, askStep, fmt.Sprintf(jobStep, zones, j.token))
+
 	return y.as(j.who, func(ctx context.Context, c *client.Client) error {
 		if _, err := runbooks.Put(ctx, c, runbooks.Draft{Name: book.Name, Content: book.Content}); err != nil {
 			return err
 		}
+
 		id, err := runbooks.Start(ctx, c, runbooks.Request{Runbook: book.Name})
 		y.world.Lock()
 		defer y.world.Unlock()
@@ -308,6 +350,7 @@ func (y *year) runbook(args []string) error {
 	})
 }
 
+// answer approves or denies the first run that is waiting.
 func (y *year) answer(args []string) error {
 	return y.as(approver, func(ctx context.Context, c *client.Client) error {
 		pending, err := approvals.Pending(ctx, c)
@@ -318,9 +361,12 @@ func (y *year) answer(args []string) error {
 		if err != nil || r.Digest == "" {
 			return cmp.Or(err, errSkipped)
 		}
+
 		if args[0] == "deny" {
 			return approvals.Deny(ctx, c, r.Execution.ExecutionId, r.Execution.Approval.Step, "no")
 		}
+
+		// The job can start before Approve returns.
 		y.world.Lock()
 		y.jobs[strings.TrimPrefix(r.Execution.Name, "book-")].approvals++
 		y.world.Unlock()
@@ -353,17 +399,21 @@ func (y *year) grant(args []string) error {
 	})
 }
 
+// hire creates an operator with a new key.
 func (y *year) hire(args []string) error {
 	who := args[0]
 	if !y.model.may("person/"+who, "", y.Now()) {
 		return errSkipped
 	}
+
 	key, err := identity.GenerateKey()
+	testcheck.NoError(y.T, err)
 	y.keys[who] = slices.Insert(y.keys[who], 0, key)
+
 	public := key.Public()
-	return cmp.Or(err, y.change(admin, "person/"+who, "yes", func(ctx context.Context, c *client.Client) error {
+	return y.change(admin, "person/"+who, "yes", func(ctx context.Context, c *client.Client) error {
 		return c.Call(ctx, "PutOperator", fleet.PutOperatorRequest{Name: who, PublicKey: public[:], Roles: []string{who}}, nil)
-	}))
+	})
 }
 
 func (y *year) fire(args []string) error {
@@ -375,7 +425,8 @@ func (y *year) fire(args []string) error {
 func (y *year) parameter(name, typ string) error {
 	value := y.newToken()
 	return y.change(admin, "parameter"+name, value, func(ctx context.Context, c *client.Client) error {
-		_, err := params.Put(ctx, c, []client.Change{definitions.NewVersion(name, []byte(value), map[string]string{definition.ParameterType: typ})}, params.PutOptions{})
+		version := definitions.NewVersion(name, []byte(value), map[string]string{definition.ParameterType: typ})
+		_, err := params.Put(ctx, c, []client.Change{version}, params.PutOptions{})
 		return err
 	})
 }
@@ -411,6 +462,7 @@ func (y *year) rotate(args []string) error {
 	})
 }
 
+// nextRootKey is a file that exists while a rotation of the root key is unfinished.
 func (y *year) nextRootKey() string { return filepath.Join(y.Dir, "next.key") }
 
 // rotateRoot also finishes a rotation that was interrupted.
@@ -420,6 +472,7 @@ func (y *year) rotateRoot() error {
 			API: c, Now: y.Now, Path: y.nextRootKey(), Warn: func([]fleet.Warning) {},
 			Passphrase: func(bool) ([]byte, error) { return nil, nil }, Confirm: func(*rootkeys.Impact) error { return nil },
 		}
+
 		file, root := y.RootKey()
 		if _, err := change.Rotate(ctx, file, root); err != nil {
 			if strings.Contains(err.Error(), "requires feature level") { // the new key will never be used
@@ -431,11 +484,13 @@ func (y *year) rotateRoot() error {
 	})
 }
 
+// replace replaces a voter with a host that is not one.
 func (y *year) replace(args []string) error {
 	old, by := "voter/"+args[0], "voter/"+args[1]
 	if !y.model.holds(certainly, old, y.Now(), is("yes")) || !y.model.holds(certainly, by, y.Now(), is("")) {
 		return errSkipped
 	}
+
 	return y.withRootKey(func(ctx context.Context, r *voters.Change) error {
 		plan, err := r.PlanReplace(ctx, args[0], args[1], false)
 		if err != nil {
