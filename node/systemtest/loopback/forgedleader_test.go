@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/sim"
 	"fleet/raftfsm"
@@ -44,6 +44,7 @@ type forgeryFixture struct {
 	thief    identity.PrivateKey // a key held by the compromised leader
 	trust    *identity.Trust
 	node     fleet.NodeID // an enrolled node
+	address  string       // of the hosts that the test enrolls; on loopback, in case real voters dial it
 
 	now      int64 // stamp of the next entry
 	replicas []*raftfsm.FSM
@@ -56,21 +57,18 @@ func newReplicas(t *testing.T) *forgeryFixture {
 	c := &forgeryFixture{operator: "ada", key: newKey(t), thief: newKey(t), now: time.Now().UnixNano()}
 	root, agent := newKey(t), newKey(t)
 	c.fleet, c.node = fleet.IDOf(root.Public()), fleet.NodeIDOf(agent.Public())
+
 	raw, err := identity.SignTrust(root, identity.Trust{
 		Fleet: c.fleet, Version: 1, Epoch: 1, K: 1, FirstOperator: &identity.TrustOperator{Name: c.operator, Key: c.key.Public()},
 		Voters:  []identity.TrustVoter{{Node: c.node, Key: c.thief.Public()}},
 		Issuers: []identity.TrustIssuer{{Node: c.node, Key: newKey(t).Public()}},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.trust, err = identity.ParseTrust(raw, root.Public()); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+	c.trust, err = identity.ParseTrust(raw, root.Public())
+	testcheck.NoError(t, err)
 	certificate, err := identity.NewRootCertificate(root, "test", time.Unix(0, c.now))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+
 	index := uint64(0)
 	c.replicas = []*raftfsm.FSM{raftfsm.New(c.fleet), raftfsm.New(c.fleet), raftfsm.New(c.fleet)}
 	c.propose = func(t *testing.T, b []byte) raftfsm.Answer {
@@ -81,12 +79,13 @@ func newReplicas(t *testing.T) *forgeryFixture {
 			a := f.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: b}).(raftfsm.Answer)
 			if i == 0 {
 				first = a
-			} else if (a.Err == nil) != (first.Err == nil) || a.Err != nil && a.Err.Error() != first.Err.Error() {
-				t.Errorf("replica %d answers %v, replica 0 %v", i, a.Err, first.Err)
+			} else if !sameError(a.Err, first.Err) {
+				t.Errorf("replica %d answers %v, want %v like replica 0", i, a.Err, first.Err)
 			}
 		}
 		return first
 	}
+
 	c.accept(t, &entry.Genesis{Payload: identity.SignGenesis(root, identity.GenesisPayload{
 		Trust: raw, RootCertificate: certificate, FleetName: "test", GossipKey: bytes.Repeat([]byte{9}, 32),
 		Operator: fleet.Operator{Name: c.operator, Keys: []fleet.PublicKey{c.key.Public()}, May: []string{"*"}, Created: c.now},
@@ -95,35 +94,30 @@ func newReplicas(t *testing.T) *forgeryFixture {
 	return c
 }
 
+func sameError(a, b error) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Error() == b.Error()
+}
+
 // newStolenLeader starts a fleet of three voters and proposes through its leader.
 func newStolenLeader(t *testing.T) *forgeryFixture {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "fleet")
-	f, err := devfleet.Start(t.Context(), devfleet.Options{
-		Dir: dir, Nodes: 3, Quorum: 3, Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := f.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
+	f := startFleet(t, devfleet.Options{Dir: dir, Nodes: 3, Quorum: 3})
 	cred, stolen := f.Credential(), f.Nodes()[0]
 	c := &forgeryFixture{fleet: cred.Fleet, operator: cred.Operator, key: cred.Key, now: time.Now().UnixNano(), node: stolen.ID()}
+
+	// The thief has what is on that voter's disk.
 	data, info, err := enrollment.OpenDir(filepath.Join(dir, stolen.Name()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	quorum, err := data.LoadIdentity(enrollment.Quorum)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	c.thief = quorum.Key
-	if c.trust, err = data.Trust(info.Root()); err != nil {
-		t.Fatal(err)
-	}
+	c.trust, err = data.Trust(info.Root())
+	testcheck.NoError(t, err)
+
 	for _, n := range f.Nodes() {
 		c.replicas = append(c.replicas, sim.Inspect(n).StateMachine())
 	}
@@ -142,19 +136,19 @@ func proposeOn(t *testing.T, f *devfleet.Fleet, b []byte) raftfsm.Answer {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		err := errors.New("no leader")
 		if leader := f.Leader(); leader != nil {
 			var a raftfsm.Answer
 			if a, err = sim.Inspect(leader).RaftMember().Raft.Propose(ctx, b); err == nil {
 				for _, n := range f.Nodes() {
-					if err := sim.Inspect(n).StateMachine().WaitApplied(ctx, a.Index); err != nil {
-						t.Fatal(err)
-					}
+					testcheck.NoError(t, sim.Inspect(n).StateMachine().WaitApplied(ctx, a.Index))
 				}
 				return a
 			}
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -166,12 +160,11 @@ func proposeOn(t *testing.T, f *devfleet.Fleet, b []byte) raftfsm.Answer {
 func newKey(t *testing.T) identity.PrivateKey {
 	t.Helper()
 	k, err := identity.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return k
 }
 
+// newID returns a random UUID.
 func newID(t *testing.T) string {
 	t.Helper()
 	s := hex.EncodeToString(nonce(t))
@@ -181,9 +174,8 @@ func newID(t *testing.T) string {
 func nonce(t *testing.T) []byte {
 	t.Helper()
 	b := make([]byte, 16)
-	if _, err := rand.Read(b); err != nil {
-		t.Fatal(err)
-	}
+	_, err := rand.Read(b)
+	testcheck.NoError(t, err)
 	return b
 }
 
@@ -197,7 +189,7 @@ func (c *forgeryFixture) hash(t *testing.T) fleet.Digest {
 			return first
 		}
 		if time.Since(began) > 10*time.Second {
-			t.Fatalf("replica %d has another hash than replica 0, %s", i, first)
+			t.Fatalf("replica %d has the hash %s, want %s like replica 0", i, c.replicas[i].Hash(), first)
 		}
 	}
 }
@@ -205,17 +197,16 @@ func (c *forgeryFixture) hash(t *testing.T) fleet.Digest {
 func (c *forgeryFixture) apply(t *testing.T, body entry.Body) raftfsm.Answer {
 	t.Helper()
 	b, err := entry.Encode(body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return c.propose(t, b)
 }
 
+// accept applies a genuine entry.
 func (c *forgeryFixture) accept(t *testing.T, body entry.Body) raftfsm.Answer {
 	t.Helper()
 	a := c.apply(t, body)
 	if a.Err != nil {
-		t.Fatalf("%s: %v", body.Kind(), a.Err)
+		t.Fatalf("a genuine %s entry was rejected: %v; want it accepted", body.Kind(), a.Err)
 	}
 	return a
 }
@@ -229,12 +220,11 @@ func (c *forgeryFixture) proof(t *testing.T, operation string, request []byte) i
 	}
 }
 
+// authority returns a request that the operator has signed.
 func (c *forgeryFixture) authority(t *testing.T, operation, id string, request any) entry.Authority {
 	t.Helper()
 	b, err := json.Marshal(request)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return entry.Authority{Stamp: c.now, ID: id, Request: b, Proof: identity.SignProof(c.key, c.proof(t, operation, b))}
 }
 
@@ -280,12 +270,11 @@ func (c *forgeryFixture) backups(t *testing.T, recipient string) *entry.Schedule
 		entry.ScheduleBackupV1{Name: "nightly", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{recipient}})}
 }
 
+// activation returns a signed request for an activation that admits one host, and its code.
 func (c *forgeryFixture) activation(t *testing.T) (*entry.CreateActivation, identity.Code) {
 	t.Helper()
 	code, err := identity.NewCode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	key := code.Key().Public()
 	request := map[string]any{"RegistrationLimit": 1, "PublicKey": key[:]}
 	return &entry.CreateActivation{Authority: c.authority(t, "CreateActivation", newID(t), request)}, code
@@ -296,20 +285,15 @@ func (c *forgeryFixture) activation(t *testing.T) (*entry.CreateActivation, iden
 func (c *forgeryFixture) join(t *testing.T, activation fleet.ActivationID, agent, agentSigns, codeSigns identity.PrivateKey) *entry.Enrol {
 	t.Helper()
 	code, err := identity.NewCode()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	b, err := identity.NewJoinRequest(identity.JoinPayload{
-		Fleet: c.fleet, Activation: activation, Key: agent.Public(), Name: "stolen", Address: "10.0.0.66:7790",
+		Fleet: c.fleet, Activation: activation, Key: agent.Public(), Name: "stolen", Address: c.address,
 		Epoch: uint32(c.now / int64(time.Second)),
 	}, agent, code)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+
 	_, req, err := identity.ParseJoinRequest(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	req.AgentSig, req.CodeSig = agentSigns.Sign(identity.UseJoin, req.Payload), codeSigns.Sign(identity.UseJoin, req.Payload)
 	return &entry.Enrol{Stamp: c.now, Request: wire.MustMarshal(req)}
 }
@@ -321,16 +305,13 @@ func (c *forgeryFixture) falseTrust(t *testing.T, of fleet.ID, by identity.Priva
 	next := *c.trust
 	next.Version, next.FirstOperator, next.Fleet = c.trust.Version+1, nil, fleet.IDOf(root.Public())
 	raw, err := identity.SignTrust(root, next) // SignTrust signs only for the key's own fleet
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
+
 	var file struct {
 		Payload   []byte `json:"payload"`
 		Signature []byte `json:"signature"`
 	}
-	if err := json.Unmarshal(raw, &file); err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, json.Unmarshal(raw, &file))
 	file.Payload = bytes.ReplaceAll(file.Payload, []byte(next.Fleet), []byte(of))
 	file.Signature = by.Sign(identity.UseTrust, file.Payload)
 	return []byte(jsonOf(t, file))
@@ -342,6 +323,7 @@ var forgeries = []struct {
 	kind  fleet.Kind
 	forge func(t *testing.T, c *forgeryFixture) entry.Body
 }{
+	// Commands and labels. A proof binds the operator, the fleet, the operation and the request.
 	{"command signed with the leader's key under the operator's", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "SendCommand", e.Request))
@@ -363,7 +345,7 @@ var forgeries = []struct {
 	}},
 	{"command without a proof", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.send(t)
-		e.Proof = []byte{0x80}
+		e.Proof = []byte{0x80} // an empty map
 		return e
 	}},
 	{"altered parameters", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
@@ -375,7 +357,7 @@ var forgeries = []struct {
 		e := c.send(t)
 		few, all := []byte(`"Key":"tag:role","Values":["nobody"]`), []byte(`"Key":"InstanceIds","Values":["*"]`)
 		if !bytes.Contains(e.Request, few) {
-			t.Fatalf("no targets in %s", e.Request)
+			t.Fatalf("the request is %s, want it to contain %s", e.Request, few)
 		}
 		e.Request = bytes.Replace(e.Request, few, all, 1)
 		return e
@@ -407,6 +389,8 @@ var forgeries = []struct {
 		e.Document = bytes.Replace(e.Document, []byte("commands"), []byte("commandz"), 1)
 		return e
 	}},
+
+	// A proof works once, for a short time, and only for what its operator may do.
 	{"used proof with another body", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		used, e := c.addTags(t), c.addTags(t)
 		c.accept(t, used)
@@ -417,10 +401,9 @@ var forgeries = []struct {
 		used, e := c.addTags(t), c.addTags(t)
 		c.accept(t, used)
 		e.Request = bytes.Replace(e.Request, []byte("web"), []byte("db"), 1)
+
 		was, err := identity.ParseProof(used.Proof)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		p := c.proof(t, "AddTagsToResource", e.Request)
 		p.Nonce = was.Nonce
 		e.Proof = identity.SignProof(c.key, p)
@@ -448,6 +431,7 @@ var forgeries = []struct {
 			})
 			txn.Commit()
 		}
+
 		sign := func(operation string, a *entry.Authority) {
 			p := c.proof(t, operation, a.Request)
 			p.Operator, p.Key = "limited", limited.Public().ID()
@@ -456,9 +440,12 @@ var forgeries = []struct {
 		tags, e := c.addTags(t), c.send(t)
 		sign("AddTagsToResource", &tags.Authority)
 		sign("SendCommand", &e.Authority)
-		c.accept(t, tags)
+
+		c.accept(t, tags) // so the command fails for its operation, not for its signature
 		return e
 	}},
+
+	// Activations, saved targets and backups need an operator's proof too.
 	{"activation with the leader's key", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e, _ := c.activation(t)
 		other, _ := c.activation(t)
@@ -498,6 +485,8 @@ var forgeries = []struct {
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "ScheduleBackup", e.Request))
 		return e
 	}},
+
+	// An enrollment needs two signatures, by the host's key and by an activation's code.
 	{"enrolment without the code", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		a, _ := c.activation(t)
 		c.accept(t, a)
@@ -532,6 +521,8 @@ var forgeries = []struct {
 		c.accept(t, c.join(t, fleet.ActivationID(a.ID), host, host, code.Key()))
 		return c.join(t, fleet.ActivationID(a.ID), host, c.thief, code.Key())
 	}},
+
+	// Only an operator or the host itself can remove a host.
 	{"host removed by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.removal(t, fleet.NodeIDOf(c.thief.Public()))
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeregisterManagedInstance", e.Request))
@@ -544,17 +535,17 @@ var forgeries = []struct {
 	}},
 	{"host made to leave by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		own := newKey(t)
-		b, err := identity.NewLeave(identity.Leave{Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Epoch: uint32(c.now / int64(time.Second))}, own)
-		if err != nil {
-			t.Fatal(err)
-		}
+		leave := identity.Leave{Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Epoch: uint32(c.now / int64(time.Second))}
+		b, err := identity.NewLeave(leave, own)
+		testcheck.NoError(t, err)
 		l, err := identity.ParseLeave(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+
 		payload := bytes.Replace(l.Payload, []byte(l.Node), []byte(c.node), 1)
 		return &entry.Leave{Stamp: c.now, Request: identity.EncodeSigned(payload, c.thief.Sign(identity.UseLeave, payload))}
 	}},
+
+	// The leader can neither create nor remove operators, and no operator can create a stronger one.
 	{"operator made by the leader", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		e := c.appointment(t, c.thief.Public(), "*")
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "CreateOperator", e.Request))
@@ -574,11 +565,10 @@ var forgeries = []struct {
 		limited := newKey(t)
 		few := c.appointment(t, limited.Public(), "CreateOperator")
 		c.accept(t, few)
+
 		e := c.appointment(t, newKey(t).Public(), "SendCommand")
 		var named struct{ Name string }
-		if err := json.Unmarshal(few.Request, &named); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, json.Unmarshal(few.Request, &named))
 		p := c.proof(t, "CreateOperator", e.Request)
 		p.Operator, p.Key = fleet.OperatorName(named.Name), limited.Public().ID()
 		e.Proof = identity.SignProof(limited, p)
@@ -589,6 +579,8 @@ var forgeries = []struct {
 		e.Proof = identity.SignProof(c.thief, c.proof(t, "DeleteOperator", e.Request))
 		return e
 	}},
+
+	// Genuine signatures do not remove a voter, or bring back a removed host.
 	{"voter removed, signed by the operator", fleet.Conflict, func(t *testing.T, c *forgeryFixture) entry.Body {
 		return c.removal(t, c.trust.Voters[0].Node)
 	}},
@@ -598,22 +590,22 @@ var forgeries = []struct {
 		host := newKey(t)
 		c.accept(t, c.join(t, fleet.ActivationID(a.ID), host, host, code.Key()))
 		c.accept(t, c.removal(t, fleet.NodeIDOf(host.Public())))
+
 		again, code := c.activation(t)
 		c.accept(t, again)
 		return c.join(t, fleet.ActivationID(again.ID), host, host, code.Key())
 	}},
+
+	// Only a host can change its address, and only the root key can change trust.json.
 	{"address of another host", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		own := newKey(t)
 		b, err := identity.NewAddressChange(identity.AddressChange{
-			Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Address: "10.0.0.66:7790", Epoch: uint32(c.now/int64(time.Second)) + 1,
+			Fleet: c.fleet, Node: fleet.NodeIDOf(own.Public()), Address: c.address, Epoch: uint32(c.now/int64(time.Second)) + 1,
 		}, own)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
 		change, err := identity.ParseAddressChange(b)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, err)
+
 		payload := bytes.Replace(change.Payload, []byte(change.Node), []byte(c.node), 1)
 		return &entry.Address{Stamp: c.now, Request: identity.EncodeSigned(payload, c.thief.Sign(identity.UseAddress, payload))}
 	}},
@@ -626,51 +618,60 @@ var forgeries = []struct {
 	}},
 	{"altered trust.json", fleet.Unauthenticated, func(t *testing.T, c *forgeryFixture) entry.Body {
 		var file map[string][]byte
-		if err := json.Unmarshal(c.trust.Raw(), &file); err != nil {
-			t.Fatal(err)
-		}
+		testcheck.NoError(t, json.Unmarshal(c.trust.Raw(), &file))
 		version := func(n uint32) []byte { return []byte(`"version":` + jsonOf(t, n)) }
 		if !bytes.Contains(file["payload"], version(c.trust.Version)) {
-			t.Fatalf("no version in %s", file["payload"])
+			t.Fatalf("the payload is %s, want it to contain %s", file["payload"], version(c.trust.Version))
 		}
+
 		file["payload"] = bytes.Replace(file["payload"], version(c.trust.Version), version(c.trust.Version+1), 1)
 		return &entry.Trust{Stamp: c.now, Trust: []byte(jsonOf(t, file))}
 	}},
 	{"trust.json that is not the next", fleet.Conflict, func(_ *testing.T, c *forgeryFixture) entry.Body {
 		return &entry.Trust{Stamp: c.now, Trust: c.trust.Raw()}
 	}},
-	{"genesis of the leader's own", fleet.Conflict, func(*testing.T, *forgeryFixture) entry.Body { return &entry.Genesis{Payload: []byte{0x80}} }},
+	{"genesis of the leader's own", fleet.Conflict, func(*testing.T, *forgeryFixture) entry.Body {
+		return &entry.Genesis{Payload: []byte{0x80}}
+	}},
 }
 
 func jsonOf(t *testing.T, v any) string {
 	t.Helper()
 	b, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return string(b)
 }
 
 func (c *forgeryFixture) tryAll(t *testing.T) {
+	c.address = testcheck.FreeAddress(t)
+
 	// Control: genuine entries are accepted, so the rejections below are due to forgery.
 	c.accept(t, c.send(t))
 	c.accept(t, c.addTags(t))
+
 	for _, f := range forgeries {
-		t.Run(f.name, func(t *testing.T) {
-			body := f.forge(t, c)
-			for alone := false; !alone; {
-				from, before := c.replicas[0].Applied(), c.hash(t)
-				a := c.apply(t, body)
-				if fleet.KindOf(a.Err) != f.kind {
-					t.Errorf("answered %v, %v; want an error of kind %s", a.Value, a.Err, f.kind)
-				}
-				after := c.hash(t)
-				// Otherwise the real leader committed an unrelated entry in the meantime.
-				alone = after == before || c.replicas[0].Applied() == from+1
-				if after != before && alone {
-					t.Errorf("the entry was rejected, but the state changed from %s to %s", before, after)
-				}
-			}
-		})
+		t.Run(f.name, func(t *testing.T) { c.checkRejected(t, f.forge(t, c), f.kind) })
+	}
+}
+
+// checkRejected requires that an entry fails with an error of a kind, and leaves the state unchanged.
+func (c *forgeryFixture) checkRejected(t *testing.T, body entry.Body, want fleet.Kind) {
+	t.Helper()
+	for {
+		from, before := c.replicas[0].Applied(), c.hash(t)
+		a := c.apply(t, body)
+		if fleet.KindOf(a.Err) != want {
+			t.Errorf("answered %v, %v; want an error of kind %s", a.Value, a.Err, want)
+		}
+
+		after := c.hash(t)
+		if after == before {
+			return
+		}
+		if c.replicas[0].Applied() == from+1 {
+			t.Errorf("the entry was rejected, but the state's hash is %s, want %s as before", after, before)
+			return
+		}
+		// The real leader committed an unrelated entry in the meantime, so try again.
 	}
 }

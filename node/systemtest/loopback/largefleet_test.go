@@ -51,7 +51,11 @@ type simulatedHost struct {
 	id     fleet.NodeID
 }
 
-func (h *simulatedHost) offline() bool { return h.n%50 == 49 }
+// One host in offlineEvery is offline, and one in unscannedEvery has no patch scan.
+const offlineEvery, unscannedEvery = 50, 31
+
+func (h *simulatedHost) offline() bool    { return (h.n+1)%offlineEvery == 0 }
+func (h *simulatedHost) wasScanned() bool { return (h.n+1)%unscannedEvery != 0 }
 
 // TestServeLargeFleet runs the fleet of the console's benchmark (node/console/web/bench) until SIGTERM.
 //
@@ -63,6 +67,7 @@ func TestServeLargeFleet(t *testing.T) {
 	if *largeFleetDir == "" {
 		t.Skip("run by: make bench-console")
 	}
+
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	f, err := devfleet.Start(ctx, devfleet.Options{
@@ -71,6 +76,7 @@ func TestServeLargeFleet(t *testing.T) {
 	})
 	testcheck.NoError(t, err)
 	defer func() { testcheck.NoError(t, f.Stop(context.WithoutCancel(ctx))) }()
+
 	// The leader dials every host. They all advertise this port, which never responds.
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	testcheck.NoError(t, err)
@@ -80,20 +86,30 @@ func TestServeLargeFleet(t *testing.T) {
 	gcPercent := debug.SetGCPercent(400) // shortens the setup; restored before anything is measured
 	hosts := enrolSimulated(ctx, t, f, *largeFleetHosts-3, silent.Addr().String())
 	fmt.Printf("enrolled %d hosts after %.0f s\n", len(hosts), time.Since(began).Seconds())
+
 	var heartbeats sync.WaitGroup
 	defer heartbeats.Wait()
-	defer stop()
+	defer stop() // ends the heartbeats if the test fails
 	recordHeartbeats(f, hosts)
 	heartbeats.Go(func() {
 		for sleep.For(ctx, liveness.HeartbeatInterval) {
 			recordHeartbeats(f, hosts)
 		}
 	})
+
 	storeReports(ctx, t, f, hosts)
 	debug.SetGCPercent(gcPercent)
 	debug.FreeOSMemory()
 	fmt.Printf("stored their reports after %.0f s\n", time.Since(began).Seconds())
 
+	writeHostList(t, filepath.Join(*largeFleetDir, "hosts"), hosts)
+	_, err = f.WriteEnv()
+	testcheck.NoError(t, err)
+	fmt.Println("the fleet is ready")
+	<-ctx.Done()
+}
+
+func writeHostList(t *testing.T, path string, hosts []*simulatedHost) {
 	var list strings.Builder
 	for _, h := range hosts {
 		fmt.Fprintf(&list, "%s offline=%t", h.name, h.offline())
@@ -102,11 +118,18 @@ func TestServeLargeFleet(t *testing.T) {
 		}
 		list.WriteString("\n")
 	}
-	testcheck.NoError(t, os.WriteFile(filepath.Join(*largeFleetDir, "hosts"), []byte(list.String()), 0o600))
-	_, err = f.WriteEnv()
-	testcheck.NoError(t, err)
-	fmt.Println("the fleet is ready")
-	<-ctx.Done()
+	testcheck.NoError(t, os.WriteFile(path, []byte(list.String()), 0o600))
+}
+
+// rackLabels returns the labels of the hosts in a rack. The lists have lengths without a common
+// factor, so every combination occurs.
+func rackLabels(rack int) map[string]string {
+	roles := []string{"web", "db", "worker", "web", "cache", "api", "web"}
+	sites := []string{"fra", "ams", "iad", "sin"}
+	envs := []string{"prod", "prod", "staging", "prod", "test"}
+
+	role, site, env := roles[rack%len(roles)], sites[rack%len(sites)], envs[rack%len(envs)]
+	return map[string]string{"role": role, "site": site, "env": env, "rack": fmt.Sprintf("r%03d", rack), "PatchGroup": env + "-" + role}
 }
 
 // enrolSimulated enrolls hosts such as fra-web-0017, with one activation for each rack of 40.
@@ -114,12 +137,10 @@ func enrolSimulated(ctx context.Context, t *testing.T, f *devfleet.Fleet, count 
 	api, err := client.Open(ctx, f.Credential(), client.Options{})
 	testcheck.NoError(t, err)
 	defer api.Close()
-	roles := []string{"web", "db", "worker", "web", "cache", "api", "web"}
-	sites := []string{"fra", "ams", "iad", "sin"}
-	numbers := map[string]int{}
+
+	numbers := map[string]int{} // the last one used, by the prefix of a name
 	for rack := 0; len(hosts) < count; rack++ {
-		role, site, env := roles[rack%len(roles)], sites[rack%len(sites)], []string{"prod", "prod", "staging", "prod", "test"}[rack%5]
-		labels := map[string]string{"role": role, "site": site, "env": env, "rack": fmt.Sprintf("r%03d", rack), "PatchGroup": env + "-" + role}
+		labels := rackLabels(rack)
 		code, err := identity.NewCode()
 		testcheck.NoError(t, err)
 		public := code.Key().Public()
@@ -130,16 +151,19 @@ func enrolSimulated(ctx context.Context, t *testing.T, f *devfleet.Fleet, count 
 		var activation ssm.CreateActivationResult
 		testcheck.NoError(t, api.Call(ctx, "CreateActivation", req, &activation))
 
+		// The hosts of a rack join at once.
 		leader, _ := leaderAndFollowers(f)
 		var joins sync.WaitGroup
 		failures := make([]error, req.RegistrationLimit)
 		for i := range failures {
 			key, err := identity.GenerateKey()
 			testcheck.NoError(t, err)
-			prefix := site + "-" + role
+			prefix := labels["site"] + "-" + labels["role"]
 			numbers[prefix]++
-			h := &simulatedHost{len(hosts), fmt.Sprintf("%s-%04d", prefix, numbers[prefix]), labels, key, fleet.NodeIDOf(key.Public())}
+			name := fmt.Sprintf("%s-%04d", prefix, numbers[prefix])
+			h := &simulatedHost{n: len(hosts), name: name, labels: labels, key: key, id: fleet.NodeIDOf(key.Public())}
 			hosts = append(hosts, h)
+
 			request, err := identity.NewJoinRequest(identity.JoinPayload{
 				Fleet: f.Credential().Fleet, Activation: fleet.ActivationID(activation.ActivationId), Key: key.Public(),
 				Name: h.name, Address: address, Epoch: uint32(time.Now().Unix()),
@@ -198,6 +222,7 @@ func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []
 		testcheck.NoError(t, err)
 		reports = append(reports, signed)
 	}
+
 	store := func(voter *node.Node) error {
 		facts := sim.QuorumPart[*inventorydb.Facts](sim.Inspect(voter).Voter())
 		for _, report := range reports {
@@ -211,6 +236,7 @@ func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []
 		}
 		return nil
 	}
+
 	// The leader comes last, so that the others have nothing to copy from it.
 	leader, followers := leaderAndFollowers(f)
 	other := make(chan error)
@@ -231,8 +257,10 @@ func (p *reportPacker) pack(id fleet.ID, h *simulatedHost) (*inventory.Report, m
 		if err != nil {
 			return nil, nil, err
 		}
-		contents[fleet.Sum(b)] = b
-		report.Parts = append(report.Parts, inventoryspec.Part{Type: name, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: report.Made})
+
+		digest := fleet.Sum(b)
+		contents[digest] = b
+		report.Parts = append(report.Parts, inventoryspec.Part{Type: name, Digest: digest, Size: uint32(len(b)), Captured: report.Made})
 	}
 	slices.SortFunc(report.Parts, func(a, b inventoryspec.Part) int { return cmp.Compare(a.Type, b.Type) })
 	return report, contents, nil
@@ -245,12 +273,15 @@ func leaderAndFollowers(f *devfleet.Fleet) (*node.Node, []*node.Node) {
 }
 
 // inventory returns the host's system, five packages and a patch scan. One host in seven
-// lacks a security update, and one in 31 was never scanned.
+// lacks a security update.
 func (h *simulatedHost) inventory(now time.Time) map[string]inventoryspec.Content {
 	var packages []inventoryspec.Application
 	for _, name := range []string{"bash", "curl", "openssh-server", "openssl", "systemd"} {
-		packages = append(packages, inventoryspec.Application{Name: name, Version: "3.0.17", FullVersion: "3.0.17-1", Architecture: "amd64", Manager: "dpkg"})
+		packages = append(packages, inventoryspec.Application{
+			Name: name, Version: "3.0.17", FullVersion: "3.0.17-1", Architecture: "amd64", Manager: "dpkg",
+		})
 	}
+
 	var missing []inventoryspec.Patch
 	if h.n%7 == 0 {
 		missing = append(missing, inventoryspec.Patch{
@@ -258,6 +289,7 @@ func (h *simulatedHost) inventory(now time.Time) map[string]inventoryspec.Conten
 			Version: "3.0.17-1", Since: now.Add(-240 * time.Hour), Level: "HIGH",
 		})
 	}
+
 	parts := map[string]inventoryspec.Content{
 		"AWS:Application": inventoryspec.Rows(packages),
 		"AWS:InstanceInformation": inventoryspec.Rows([]inventoryspec.Instance{{
@@ -265,7 +297,9 @@ func (h *simulatedHost) inventory(now time.Time) map[string]inventoryspec.Conten
 			PlatformType: "Linux", PlatformVersion: "12", PlatformId: "debian", Architecture: "x86_64",
 		}}),
 	}
-	if n := inventoryspec.N(len(missing)); h.n%31 != 30 {
+
+	if h.wasScanned() {
+		n := inventoryspec.N(len(missing))
 		parts["AWS:PatchCompliance"] = inventoryspec.Rows(missing)
 		parts["AWS:PatchSummary"] = inventoryspec.Rows([]inventoryspec.PatchSummary{{
 			BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", ScanFormat: "2", OperationType: "Scan",

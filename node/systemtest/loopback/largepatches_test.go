@@ -1,8 +1,6 @@
 package loopback
 
 import (
-	"context"
-	"log/slog"
 	"net"
 	"reflect"
 	"slices"
@@ -10,7 +8,6 @@ import (
 	"time"
 
 	"fleet/node"
-	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -22,19 +19,16 @@ import (
 func TestPatchStateOfManyHosts(t *testing.T) {
 	testcheck.Long(t)
 	ctx := t.Context()
-	f, err := devfleet.Start(ctx, devfleet.Options{
-		Dir: t.TempDir(), Nodes: 3, Quorum: 3, Version: "dev", Starter: noop, Timing: &node.Timing{Crowded: true}, Logger: slog.New(slog.DiscardHandler),
+	f := startFleet(t, devfleet.Options{
+		Dir: t.TempDir(), Nodes: 3, Quorum: 3, Version: "dev", Starter: noop, Timing: &node.Timing{Crowded: true},
 	})
-	testcheck.NoError(t, err)
-	defer func() { testcheck.NoError(t, f.Stop(context.WithoutCancel(ctx))) }()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	testcheck.NoError(t, err)
 	defer silent.Close()
 	hosts := enrolSimulated(ctx, t, f, 520, silent.Addr().String())
 	storeReports(ctx, t, f, hosts)
-	api, err := client.Open(ctx, f.Credential(), client.Options{})
-	testcheck.NoError(t, err)
-	defer api.Close()
+
+	api := openAdmin(t, f)
 	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	testcheck.NoError(t, err)
 	nodes = slices.Delete(nodes, 100, 110) // rows of these hosts arrive, and must be ignored
@@ -43,10 +37,14 @@ func TestPatchStateOfManyHosts(t *testing.T) {
 		testcheck.NoError(t, set.Load(ctx, api, patching.MaxAge{}))
 		return set.Hosts
 	}
-	all, withPatches := load(nodes), 0
+
+	all := load(nodes)
+
+	// Compare each host with what a request for at most 300 hosts returns.
+	withPatches := 0
 	for some := range slices.Chunk(nodes, 300) {
 		for id, want := range load(some) {
-			for _, column := range []string{"node", "labels"} {
+			for _, column := range []string{"node", "labels"} { // rows that hosts share cannot have these
 				delete(want.Summary, column)
 			}
 			if got := all[id]; !reflect.DeepEqual(got, want) {
@@ -57,7 +55,9 @@ func TestPatchStateOfManyHosts(t *testing.T) {
 			}
 		}
 	}
+
+	// One host in seven lacks an update. Without them, the comparison would show little.
 	if withPatches < 60 {
-		t.Errorf("only %d hosts have patches", withPatches)
+		t.Errorf("%d hosts have patches, want at least 60", withPatches)
 	}
 }

@@ -35,22 +35,16 @@ func BenchmarkScale(b *testing.B) {
 	if *scaleBinary == "" {
 		b.Skip("run by: make bench-scale")
 	}
+
 	sizes := strings.Fields(*scaleHosts)
-	var names []string
-	rows := map[string][]float64{}
+	results := &scaleTable{rows: map[string][]float64{}}
 	for _, size := range sizes {
 		hosts, err := strconv.Atoi(size)
 		testcheck.NoError(b, err)
 		passed := b.Run(size, func(b *testing.B) {
 			ctx, cancel := context.WithTimeout(b.Context(), *scaleLimit)
 			defer cancel()
-			m := &scaleRun{scaleFleet: startScaleFleet(ctx, b, *scaleBinary), hosts: hosts, record: func(name string, value float64) {
-				if rows[name] == nil {
-					names = append(names, name)
-				}
-				rows[name] = append(rows[name], value)
-				fmt.Printf("%d hosts: %s: %s\n", hosts, name, figure(value))
-			}}
+			m := &scaleRun{scaleFleet: startScaleFleet(ctx, b, *scaleBinary), hosts: hosts, results: results}
 			if *scaleHold {
 				fmt.Printf("FLEET_CREDENTIAL=%s/credential FLEET_SOCKET=%s\n", m.dir, m.voters[0].socket())
 				defer func() { <-ctx.Done() }()
@@ -61,13 +55,26 @@ func BenchmarkScale(b *testing.B) {
 			return
 		}
 	}
+
+	results.print(sizes)
+}
+
+// A scaleTable has a row for each measurement, with a value for each size of the fleet.
+type scaleTable struct {
+	names []string // in the order of measuring
+	rows  map[string][]float64
+}
+
+// print prints the table in Markdown. The last column compares the last size with the first.
+func (t *scaleTable) print(sizes []string) {
 	fmt.Printf("\n| hosts | %s | growth |\n|%s\n", strings.Join(sizes, " | "), strings.Repeat("---|", len(sizes)+2))
-	for _, name := range names {
-		values, line := rows[name], "| "+name
+	for _, name := range t.names {
+		values, line := t.rows[name], "| "+name
 		for _, v := range values {
 			line += " | " + figure(v)
 		}
-		if line += " |"; values[0] > 0 {
+		line += " |"
+		if values[0] > 0 {
 			line += fmt.Sprintf(" %.1f", values[len(values)-1]/values[0])
 		}
 		fmt.Println(line, "|")
@@ -81,63 +88,105 @@ func figure(v float64) string {
 	return fmt.Sprintf("%.3g", v)
 }
 
+// A scaleRun measures one size of the fleet.
 type scaleRun struct {
 	*scaleFleet
-	hosts  int
-	record func(name string, value float64)
-	peak   float64 // highest resident memory of any voter, in MB
+	hosts   int // lightweight ones only
+	results *scaleTable
+	peak    float64 // highest resident memory of any voter, in MB
+}
+
+// realHosts is the three voters and one complete agent.
+const realHosts = 4
+
+func (m *scaleRun) record(name string, value float64) {
+	t := m.results
+	if t.rows[name] == nil {
+		t.names = append(t.names, name)
+	}
+	t.rows[name] = append(t.rows[name], value)
+	fmt.Printf("%d hosts: %s: %s\n", m.hosts, name, figure(value))
 }
 
 func (m *scaleRun) measure() {
 	agent := m.enrol("agent", "join", "--token-file", m.token("agent", 1))
 	leader, elections := m.leader(), m.elections()
+	m.enrolHosts(leader)
+
+	var idleCores float64
+	m.profiled("idle", leader, func() { idleCores = m.idle(leader, agent) })
+	m.commands(leader, idleCores)
+	m.listings(leader)
+
+	// It takes minutes to notice a frozen agent, so the gateway is measured meanwhile.
+	thaw := m.freeze(agent)
+	m.gateway(leader)
+	thaw()
+
+	m.collectGarbage()
+	m.counted("patch window", 1, leader, func() { m.patchWindow(leader) })
+
+	m.notePeak() // the leader's is lost when it is killed
+	m.collectGarbage()
+	m.failover(leader)
+	m.notePeak()
+	m.record("peak memory of any voter, MB", m.peak)
+
+	extra := m.elections() - elections - 1
+	m.record("elections caused by load", float64(extra))
+	if extra != 0 {
+		m.b.Errorf("%d elections besides the one after the kill, want none", extra)
+	}
+}
+
+func (m *scaleRun) enrolHosts(leader *agentProcess) {
 	var wall, cpu float64
 	m.profiled("enrolment", leader, func() { wall, cpu = timed(leader, func() { m.addHosts(m.hosts) }) })
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
+
 	// Wait for the newest hosts to download the host list, at 1,000 rows per heartbeat.
 	settled := time.Now().Add(time.Duration(m.hosts/1000+3) * liveness.HeartbeatInterval)
 	m.collectGarbage()
 	sleep.For(m.ctx, time.Until(settled))
-	var idle float64
-	m.profiled("idle", leader, func() { idle = m.idle(leader, agent) })
+}
 
+// commands measures the first command on all hosts, and then later ones.
+func (m *scaleRun) commands(leader *agentProcess, idleCores float64) {
+	var wall, cpu float64
 	m.profiled("first", leader, func() { wall, cpu = timed(leader, m.runOnAll) })
 	m.record("first command, s", wall)
 	m.record("first command, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
+
 	m.collectGarbage()
 	m.counted("later commands", medianRounds, leader, func() {
 		m.profiled("later", leader, func() { wall, cpu = medians(leader, m.runOnAll) })
 	})
 	m.record("later commands, s", wall)
 	m.record("later commands, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
-	m.record("the same without the idle load, ms", (cpu-idle*wall)*1000/float64(m.hosts))
-	m.profiled("hosts", leader, func() { wall, _ = medians(leader, func() { m.expect(m.hosts+4, " Online ", "node", "ls") }) })
-	m.record("`node ls`, s", wall)
-	m.profiled("patches", leader, func() {
-		wall, _ = medians(leader, func() { m.expect(m.hosts-m.hosts/31, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
-	})
-	m.record("`patch status`, s", wall)
-	thaw := m.freeze(agent)
-	m.gateway(leader)
-	thaw()
-	m.collectGarbage()
-	m.counted("patch window", 1, leader, func() { m.patchWindow(leader) })
-
-	m.notePeak()
-	m.collectGarbage()
-	m.failover(leader)
-	m.notePeak()
-	m.record("peak memory of any voter, MB", m.peak)
-	extra := m.elections() - elections - 1
-	if m.record("elections caused by load", float64(extra)); extra != 0 {
-		m.b.Errorf("%d elections besides the one after the kill", extra)
-	}
+	m.record("the same without the idle load, ms", (cpu-idleCores*wall)*1000/float64(m.hosts))
 }
 
+// listings measures the CLI commands that print a row for each host.
+func (m *scaleRun) listings(leader *agentProcess) {
+	var wall float64
+	m.profiled("hosts", leader, func() {
+		wall, _ = medians(leader, func() { m.expect(m.hosts+realHosts, " Online ", "node", "ls") })
+	})
+	m.record("`node ls`, s", wall)
+
+	scanned := m.hosts - m.hosts/unscannedEvery
+	m.profiled("patches", leader, func() {
+		wall, _ = medians(leader, func() { m.expect(scanned, "AWS-DebianDefaultPatchBaseline", "patch", "status", "-o", "csv") })
+	})
+	m.record("`patch status`, s", wall)
+}
+
+// idle measures a period in which every host must send a heartbeat. It returns the leader's load.
 func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
 	written, agentCPU := leader.proc("io", "wchar"), agent.cpu()
 	wall, cpu := timed(leader, func() { sleep.For(m.ctx, rpc.MaxQuiet+liveness.HeartbeatInterval) })
+
 	m.record("idle leader, % of a core", 100*cpu/wall)
 	m.record("idle leader, written to sockets and files, kB/s", (leader.proc("io", "wchar")-written)/1000/wall)
 	m.record("idle leader, memory, MB", leader.proc("status", "VmRSS")*1024/1e6)
@@ -160,6 +209,7 @@ func (m *scaleRun) freeze(agent *agentProcess) (thaw func()) {
 		}
 		took <- time.Since(frozen)
 	}()
+
 	return func() {
 		m.record("agent frozen: until it is shown as offline, s", (<-took).Seconds())
 		testcheck.NoError(m.b, agent.cmd.Process.Signal(syscall.SIGCONT))
@@ -173,26 +223,28 @@ func (m *scaleRun) gateway(leader *agentProcess) {
 		m.b.Error("the gateway is not measured:", err)
 		return
 	}
-	for _, list := range [][3]string{
+
+	for _, list := range []struct{ service, operation, query string }{
 		{"ssm", "describe-instance-information", "InstanceInformationList[].InstanceId"},
 		{"ssm", "get-inventory", "Entities[].Id"},
 		{"ssm", "list-resource-compliance-summaries", "ResourceComplianceSummaryItems[].ResourceId"},
 		{"ec2", "describe-instances", "Reservations[].Instances[].InstanceId"},
 	} {
+		args := []string{"aws", "--", "aws", list.service, list.operation, "--query", list.query, "--output", "json"}
 		var wall float64
-		m.profiled(list[1], leader, func() {
-			wall, _ = timed(leader, func() {
-				m.expect(m.hosts+4, `"mi-`, "aws", "--", "aws", list[0], list[1], "--query", list[2], "--output", "json")
-			})
+		m.profiled(list.operation, leader, func() {
+			wall, _ = timed(leader, func() { m.expect(m.hosts+realHosts, `"mi-`, args...) })
 		})
-		m.record(fmt.Sprintf("`aws %s %s`, s", list[0], list[1]), wall)
+		m.record(fmt.Sprintf("`aws %s %s`, s", list.service, list.operation), wall)
 	}
 }
 
 // patchWindow runs a window that installs patches on a tenth of the hosts at a time. Their
 // package managers are simulated, and finish at once.
 func (m *scaleRun) patchWindow(leader *agentProcess) {
-	m.must("window", "put", "patch", "--schedule", "rate(7 days)", "--duration", "3h", "--label", "role=light", "--patch", "--concurrency", "10%")
+	m.must("window", "put", "patch", "--schedule", "rate(7 days)", "--duration", "3h", "--label", "role=light",
+		"--patch", "--concurrency", "10%")
+
 	var wall, cpu float64
 	m.profiled("window", leader, func() {
 		wall, cpu = timed(leader, func() { m.expect(1, fmt.Sprintf(" %d succeeded\n", m.hosts), "window", "run", "patch") })
@@ -201,6 +253,7 @@ func (m *scaleRun) patchWindow(leader *agentProcess) {
 	m.record("patch window, leader CPU for each host, ms", cpu*1000/float64(m.hosts))
 }
 
+// failover kills the leader and starts it again. Every host must run a command after each event.
 func (m *scaleRun) failover(leader *agentProcess) {
 	testcheck.NoError(m.b, leader.cmd.Process.Kill())
 	killed := time.Now()
@@ -208,6 +261,7 @@ func (m *scaleRun) failover(leader *agentProcess) {
 	m.record("leader killed: until one host has run a command, s", time.Since(killed).Seconds())
 	m.runOnAll()
 	m.record("leader killed: until all hosts have, s", time.Since(killed).Seconds())
+
 	m.collectGarbage()
 	restarted := time.Now()
 	leader.start()
@@ -233,13 +287,15 @@ func (m *scaleRun) runOnAll() {
 		}
 	}
 	if len(answered) != m.hosts || err != nil {
-		m.b.Errorf("%d of %d hosts answered: %v", len(answered), m.hosts, err)
+		m.b.Errorf("%d hosts answered, want %d (error: %v)", len(answered), m.hosts, err)
 	}
 }
 
+// expect requires that a CLI command succeeds, and prints text count times.
 func (m *scaleRun) expect(count int, text string, args ...string) {
-	if out, err := m.cli(args...); strings.Count(out, text) != count || err != nil {
-		m.b.Errorf("fleet %s: %q appears %d times, want %d (%v):\n%.1000s", strings.Join(args, " "), text, strings.Count(out, text), count, err, out)
+	out, err := m.cli(args...)
+	if got := strings.Count(out, text); got != count || err != nil {
+		m.b.Errorf("fleet %s: %q appears %d times, want %d (%v):\n%.1000s", strings.Join(args, " "), text, got, count, err, out)
 	}
 }
 
@@ -258,6 +314,7 @@ func (m *scaleRun) profiled(name string, p *agentProcess, work func()) {
 			}
 		}
 	})
+
 	work()
 	m.saveMemoryProfiles(name, p)
 }
@@ -281,6 +338,7 @@ func timed(p *agentProcess, work func()) (wall, cpu float64) {
 
 const medianRounds = 3
 
+// medians is like timed, but returns the medians of several rounds.
 func medians(p *agentProcess, work func()) (wall, cpu float64) {
 	var walls, cpus [medianRounds]float64
 	for i := range walls {

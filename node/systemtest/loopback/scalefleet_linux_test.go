@@ -31,9 +31,10 @@ type scaleFleet struct {
 	ctx         context.Context // kills every process when it ends
 	binary, dir string
 	voters      []*agentProcess
-	collectors  []func()
+	collectors  []func() // each makes one group of hosts collect its garbage
 }
 
+// An agentProcess is a complete agent, run from the binary under test.
 type agentProcess struct {
 	f              *scaleFleet
 	name, address  string
@@ -41,6 +42,7 @@ type agentProcess struct {
 	cmd            *exec.Cmd
 }
 
+// startScaleFleet starts three voters. If the benchmark fails, it keeps their files and logs.
 func startScaleFleet(ctx context.Context, b *testing.B, binary string) *scaleFleet {
 	f := &scaleFleet{b: b, ctx: ctx, binary: binary, dir: b.TempDir()}
 	b.Cleanup(func() {
@@ -50,23 +52,30 @@ func startScaleFleet(ctx context.Context, b *testing.B, binary string) *scaleFle
 			b.Log("the logs are in", kept)
 		}
 	})
+
 	rootKey := filepath.Join(f.dir, "root.key")
 	f.voters = append(f.voters, f.enrol("voter1", "init", "--name", "scale", "--root-key", rootKey, "--operator", "bench",
 		"--credential", filepath.Join(f.dir, "credential")))
+
 	token := f.token("voter", 2)
 	f.voters = append(f.voters, f.enrol("voter2", "join", "--token-file", token), f.enrol("voter3", "join", "--token-file", token))
 	f.must("quorum", "add", "voter2", "voter3", "--root-key", rootKey, "--yes")
 	return f
 }
 
+// command prepares a process whose environment selects this fleet.
 func (f *scaleFleet) command(program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(f.ctx, program, args...)
 	var addresses []string
 	for _, v := range f.voters {
 		addresses = append(addresses, v.address)
 	}
+
+	cmd := exec.CommandContext(f.ctx, program, args...)
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + f.dir, "FLEET_CREDENTIAL=" + filepath.Join(f.dir, "credential"), "FLEET_ADDRESS=" + strings.Join(addresses, ","),
+		"PATH=" + os.Getenv("PATH"),
+		"HOME=" + f.dir,
+		"FLEET_CREDENTIAL=" + filepath.Join(f.dir, "credential"),
+		"FLEET_ADDRESS=" + strings.Join(addresses, ","),
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
@@ -100,6 +109,7 @@ func (f *scaleFleet) await(pause time.Duration, count int, text string, args ...
 	}
 }
 
+// token returns a file with a join token for a number of hosts.
 func (f *scaleFleet) token(role string, limit int) string {
 	file := filepath.Join(f.b.TempDir(), "token")
 	f.must("activation", "create", "--limit", strconv.Itoa(limit), "--label", "role="+role, "--label", "env=prod", "--token-file", file)
@@ -123,6 +133,7 @@ func (f *scaleFleet) freeAddress() string {
 	return tcp.Addr().String()
 }
 
+// enrol runs "fleet init" or "fleet join" for a new host, and starts its agent.
 func (f *scaleFleet) enrol(name string, args ...string) *agentProcess {
 	p := &agentProcess{f: f, name: name, address: f.freeAddress(), metricsAddress: f.freeAddress()}
 	f.must(slices.Concat(args, p.flags(), []string{"--enroll-only", "--node-name", name})...)
@@ -149,29 +160,37 @@ func (f *scaleFleet) addHosts(count int) {
 	dir, err := os.MkdirTemp("/dev/shm", "fleet-scale") //nolint:usetesting // b.TempDir is on disk
 	testcheck.NoError(f.b, err)
 	f.b.Cleanup(func() { testcheck.NoError(f.b, os.RemoveAll(dir)) })
+
 	version := strings.Fields(f.must("version"))[1]
 	for first := 0; first < count; first += hostsPerGroup {
 		size := min(hostsPerGroup, count-first)
-		group, err := json.Marshal(hostGroup{Dir: dir, TokenFile: f.token("light", size), Version: version, First: first, Count: size})
-		testcheck.NoError(f.b, err)
-		cmd := f.command("nice", "-n", "10", os.Args[0], "-test.run=^TestServeHostGroup$")
-		cmd.Env = append(cmd.Env, hostGroupVariable+"="+string(group), "GOMAXPROCS=1")
-		stdin, err := cmd.StdinPipe()
-		testcheck.NoError(f.b, err)
-		stdout, err := cmd.StdoutPipe()
-		testcheck.NoError(f.b, err)
-		f.background("hosts", cmd)
-		out := bufio.NewReader(stdout)
-		collect := func() {
-			_, err := fmt.Fprintln(stdin)
-			if line, _ := out.ReadString('\n'); line != "ready\n" {
-				rest, _ := out.ReadString(0)
-				f.b.Fatalf("hosts %d to %d failed (%v): %s%s", first+1, first+size, errors.Join(err, f.ctx.Err(), cmd.Wait()), line, rest)
-			}
-		}
-		collect()
-		f.collectors = append(f.collectors, collect)
+		f.startGroup(hostGroup{Dir: dir, TokenFile: f.token("light", size), Version: version, First: first, Count: size})
 	}
+}
+
+// startGroup runs TestServeHostGroup in a new process, and waits until all its hosts are ready.
+func (f *scaleFleet) startGroup(g hostGroup) {
+	group, err := json.Marshal(g)
+	testcheck.NoError(f.b, err)
+	cmd := f.command("nice", "-n", "10", os.Args[0], "-test.run=^TestServeHostGroup$")
+	cmd.Env = append(cmd.Env, hostGroupVariable+"="+string(group), "GOMAXPROCS=1")
+	stdin, err := cmd.StdinPipe()
+	testcheck.NoError(f.b, err)
+	stdout, err := cmd.StdoutPipe()
+	testcheck.NoError(f.b, err)
+	f.background("hosts", cmd)
+
+	// The process answers each line with "ready", once its hosts are up and it has collected its garbage.
+	out := bufio.NewReader(stdout)
+	collect := func() {
+		_, err := fmt.Fprintln(stdin)
+		if line, _ := out.ReadString('\n'); line != "ready\n" {
+			rest, _ := out.ReadString(0)
+			f.b.Fatalf("hosts %d to %d failed (%v): %s%s", g.First+1, g.First+g.Count, errors.Join(err, f.ctx.Err(), cmd.Wait()), line, rest)
+		}
+	}
+	collect()
+	f.collectors = append(f.collectors, collect)
 }
 
 // collectGarbage triggers a GC in each process of lightweight hosts, one at a time.
@@ -189,7 +208,7 @@ func (f *scaleFleet) leader() *agentProcess {
 			return v
 		}
 	}
-	f.b.Fatal("no leader")
+	f.b.Fatalf("the quorum is %+v, want a voter that leads", quorum.Members)
 	return nil
 }
 
@@ -198,7 +217,8 @@ func (f *scaleFleet) elections() (n int) {
 	for _, v := range f.voters {
 		log, err := os.ReadFile(filepath.Join(f.dir, v.name+".log"))
 		testcheck.NoError(f.b, err)
-		n += strings.Count(string(log), "leadership acquired") + strings.Count(string(log), "leads the fleet") // older releases log the latter
+		n += strings.Count(string(log), "leadership acquired")
+		n += strings.Count(string(log), "leads the fleet") // the message of older releases
 	}
 	return n
 }
@@ -216,7 +236,7 @@ func (p *agentProcess) proc(file, field string) float64 {
 	testcheck.NoError(p.f.b, err)
 	match := regexp.MustCompile(field + `:\s*(\d+)`).FindSubmatch(text)
 	if match == nil {
-		p.f.b.Fatalf("%s has ended", p.name)
+		p.f.b.Fatalf("%s has ended: its %s file in /proc has no %s", p.name, file, field)
 	}
 	value, err := strconv.ParseFloat(string(match[1]), 64)
 	testcheck.NoError(p.f.b, err)

@@ -43,12 +43,15 @@ func TestServeHostGroup(t *testing.T) {
 	if os.Getenv(hostGroupVariable) == "" {
 		t.Skip("run by: make bench-scale")
 	}
+
 	var g hostGroup
 	testcheck.NoError(t, json.Unmarshal([]byte(os.Getenv(hostGroupVariable)), &g))
 	text, err := os.ReadFile(g.TokenFile)
 	testcheck.NoError(t, err)
 	token, err := identity.ParseJoinToken(string(text))
 	testcheck.NoError(t, err)
+
+	// One host starts before the others, because they share its host list.
 	debug.SetGCPercent(200)
 	var packer reportPacker
 	first, err := g.start(t.Context(), g.First, token, nil, &packer)
@@ -62,6 +65,7 @@ func TestServeHostGroup(t *testing.T) {
 		})
 	}
 	testcheck.NoError(t, joins.Wait())
+
 	// A GC stalls a thousand hosts at once, so the benchmark triggers each one with a line on stdin.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1600 << 20)
@@ -72,18 +76,24 @@ func TestServeHostGroup(t *testing.T) {
 }
 
 // start enrolls a host from its own loopback address, and waits for its first heartbeat.
-func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, first *node.Node, packer *reportPacker) (*node.Node, error) {
+func (g *hostGroup) start(
+	ctx context.Context, i int, token identity.JoinToken, first *node.Node, packer *reportPacker,
+) (*node.Node, error) {
 	name, ip := fmt.Sprintf("host%05d", i), net.IPv4(127, 39, byte(1+i/250), byte(1+i%250))
 	tcp, udp, err := transport.Listen(net.JoinHostPort(ip.String(), "0"))
 	if err != nil {
 		return nil, err
 	}
-	dir, dial := filepath.Join(g.Dir, name), (&net.Dialer{LocalAddr: &net.TCPAddr{IP: ip}}).DialContext
-	if _, err := enrollment.Join(ctx, enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: tcp.Addr().String(), Dial: dial}); err != nil {
+
+	dir, address := filepath.Join(g.Dir, name), tcp.Addr().String()
+	dial := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: ip}}).DialContext
+	_, err = enrollment.Join(ctx, enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: address, Dial: dial})
+	if err != nil {
 		return nil, err
 	}
+
 	n, err := newLightHost(first, node.Config{
-		DataDir: dir, Advertise: tcp.Addr().String(), Listener: tcp, Packet: udp, Dial: dial, Version: g.Version,
+		DataDir: dir, Advertise: address, Listener: tcp, Packet: udp, Dial: dial, Version: g.Version,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Starter: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			if _, err := fmt.Fprintln(spec.Stdout, "answer of", name); err != nil {
@@ -99,6 +109,7 @@ func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, 
 	if err != nil {
 		return nil, err
 	}
+
 	time.Sleep(200 * time.Millisecond) // as long as a service takes to start; the followers learn of the host meanwhile
 	startLightHost(n, cmp.Or(first, n), report, contents)
 	select {

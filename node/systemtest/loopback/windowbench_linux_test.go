@@ -1,10 +1,7 @@
 package loopback
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -13,6 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 )
 
@@ -20,25 +18,10 @@ import (
 // windows. It calls schedule only after the fleet is up.
 func startWithWindows(b *testing.B, windows int, schedule func() string) (*devfleet.Fleet, *client.Client) {
 	b.Helper()
-	f, err := devfleet.Start(b.Context(), devfleet.Options{
-		Dir: filepath.Join(b.TempDir(), "fleet"), Nodes: 3, Quorum: 3, Starter: noop, Timing: &node.Timing{}, Logger: slog.New(slog.DiscardHandler),
-	})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() {
-		if err := f.Stop(context.Background()); err != nil {
-			b.Error(err)
-		}
-	})
-	c, err := client.Open(b.Context(), f.Credential(), client.Options{})
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(c.Close)
-	if _, err := c.Define(b.Context(), fleet.WindowType, sim.ManyWindows(b, windows, schedule())); err != nil {
-		b.Fatal(err)
-	}
+	f := startFleet(b, devfleet.Options{Nodes: 3, Quorum: 3, Starter: noop, Timing: &node.Timing{}})
+	c := openAdmin(b, f)
+	_, err := c.Define(b.Context(), fleet.WindowType, sim.ManyWindows(b, windows, schedule()))
+	testcheck.NoError(b, err)
 	return f, c
 }
 
@@ -50,9 +33,7 @@ func weekly() string {
 func processCPU(b *testing.B) time.Duration {
 	b.Helper()
 	var usage syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
-		b.Fatal(err)
-	}
+	testcheck.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
@@ -68,7 +49,8 @@ func BenchmarkIdleWindows(b *testing.B) {
 				}
 				time.Sleep(15 * time.Second)
 			}
-			scrape()
+			scrape() // the first one is not measured
+
 			fsm := sim.Inspect(f.Nodes()[0]).StateMachine()
 			cpu, index := processCPU(b), fsm.Applied()
 			for b.Loop() {
@@ -76,6 +58,7 @@ func BenchmarkIdleWindows(b *testing.B) {
 					scrape()
 				}
 			}
+
 			b.ReportMetric((processCPU(b)-cpu).Seconds()*1000/3/b.Elapsed().Seconds(), "cpu-ms/s/voter")
 			b.ReportMetric(float64(fsm.Applied()-index)/float64(b.N), "entries/min")
 			b.ReportMetric(0, "ns/op")
@@ -91,16 +74,16 @@ func BenchmarkWindowReads(b *testing.B) {
 			for _, operation := range []string{"GetStatus", "DescribeWindows"} {
 				b.Run(operation, func(b *testing.B) {
 					call := func() {
-						if err := c.Call(b.Context(), operation, struct{}{}, nil); err != nil {
-							b.Fatal(err)
-						}
+						testcheck.NoError(b, c.Call(b.Context(), operation, struct{}{}, nil))
 					}
+
 					start := processCPU(b)
 					call()
 					first := processCPU(b)
 					for b.Loop() {
 						call()
 					}
+
 					b.ReportMetric((first-start).Seconds()*1000, "first-cpu-ms")
 					b.ReportMetric((processCPU(b)-first).Seconds()*1000/float64(b.N), "cpu-ms/op")
 				})
@@ -119,20 +102,25 @@ func BenchmarkWindowsDueTogether(b *testing.B) {
 			return due.UTC().Format("at(2006-01-02T15:04:05)")
 		})
 		time.Sleep(time.Until(due))
+
 		fsm := sim.Inspect(f.Nodes()[0]).StateMachine()
 		cpu, index := processCPU(b), fsm.Applied()
 		for len(fsm.Store().Executions()) < windows || len(fsm.Store().OpenExecutions()) > 0 {
-			if time.Sleep(time.Second); time.Since(due) > 10*time.Minute {
-				b.Fatalf("%d runs are open after ten minutes", len(fsm.Store().OpenExecutions()))
+			time.Sleep(time.Second)
+			if time.Since(due) > 10*time.Minute {
+				b.Fatalf("after ten minutes, %d runs have started and %d are open; want %d and 0",
+					len(fsm.Store().Executions()), len(fsm.Store().OpenExecutions()), windows)
 			}
 		}
-		var started, ended int64
+
+		var started, ended int64 // the latest of each
 		for _, e := range fsm.Store().Executions() {
 			if e.Status != fleet.ExecutionSuccess {
-				b.Fatalf("%+v", e.Execution)
+				b.Fatalf("a run is %s, want Success: %+v", e.Status, e.Execution)
 			}
 			started, ended = max(started, e.Started), max(ended, e.Ended)
 		}
+
 		b.ReportMetric(time.Unix(0, started).Sub(due).Seconds(), "last-start-s")
 		b.ReportMetric(time.Unix(0, ended).Sub(due).Seconds(), "last-end-s")
 		b.ReportMetric((processCPU(b) - cpu).Seconds(), "cpu-s")
