@@ -18,15 +18,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// Every kind of entry that can be decoded has a handler, and no other kind has one.
 func TestHandlersAreComplete(t *testing.T) {
 	for k := entry.Kind(0); k < 255; k++ {
 		_, decoded := entry.Decode([]byte{entry.Version, byte(k), 0x80})
 		if _, ok := handlers[k]; ok != (decoded == nil) {
-			t.Errorf("%s: decoded %v, handled %v", k, decoded == nil, ok)
+			t.Errorf("%s: decoded %v, handled %v; want both or neither", k, decoded == nil, ok)
 		}
 	}
 }
 
+// A replica that skipped an entry would diverge from the others, so it stops with its state unchanged.
 func TestApplyPanicsOnUndecodableEntry(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"nothing": nil, "version 2": {2, 1, 0x80}, "kind 99": {1, 99, 0x80}, "garbage": {1, 2, 0xc1},
@@ -36,12 +38,12 @@ func TestApplyPanicsOnUndecodableEntry(t *testing.T) {
 			hash := w.fsm.Hash()
 			defer func() {
 				if recover() == nil {
-					t.Error("no panic")
+					t.Error("Apply returned, want a panic")
 				}
-				if w.fsm.Hash() != hash || w.fsm.Applied() != 1 {
-					t.Error("the state changed")
-				}
+				wantSame(t, "hash", w.fsm.Hash(), hash)
+				wantSame(t, "applied index", w.fsm.Applied(), 1)
 			}()
+
 			w.fsm.Apply(&raft.Log{Index: 2, Type: raft.LogCommand, Data: b})
 		})
 	}
@@ -50,26 +52,36 @@ func TestApplyPanicsOnUndecodableEntry(t *testing.T) {
 func TestApplyIgnoresRaftsOwnEntries(t *testing.T) {
 	w := newWorld(t)
 	if got := w.fsm.Apply(&raft.Log{Index: 2, Type: raft.LogNoop}); got != nil || w.fsm.Applied() != 1 {
-		t.Errorf("Apply = %v, applied %d", got, w.fsm.Applied())
+		t.Errorf("got the answer %v and the applied index %d, want nil and 1", got, w.fsm.Applied())
 	}
 }
 
+// The genesis entry creates the fleet, its first trust.json, operator and host, and is accepted only once.
 func TestGenesis(t *testing.T) {
 	w := newWorld(t)
 	s := w.fsm.Store()
+
 	f := s.Fleet()
-	if !f.Genesis || f.ID != fleetID || f.Name != "test" || f.Root != rootKey.Public() || len(s.GossipKeys().Raw()[0]) != 32 || len(f.RootCertificate) == 0 {
-		t.Errorf("fleet %+v", f)
+	wantSame(t, "genesis applied", f.Genesis, true)
+	wantSame(t, "fleet ID", f.ID, fleetID)
+	wantSame(t, "fleet name", f.Name, "test")
+	wantSame(t, "root key", f.Root, rootKey.Public())
+	wantSame(t, "size of the gossip key", len(s.GossipKeys().Raw()[0]), 32)
+	wantSame(t, "last stamp", s.LastStamp(), start)
+	if len(f.RootCertificate) == 0 {
+		t.Error("the fleet has no root certificate")
 	}
+
 	if tr := s.Trust(); tr == nil || tr.Version != 1 || tr.K != 1 || len(tr.Raw()) == 0 {
-		t.Errorf("trust %+v", tr)
+		t.Errorf("got the trust.json %+v, want version 1 with threshold 1 and its signed bytes", tr)
 	}
 	if o := s.OperatorByKey(operatorKey.Public().ID()); o == nil || o.Name != "ada" {
-		t.Errorf("operator %+v", o)
+		t.Errorf("got the operator %+v, want ada", o)
 	}
-	if n := s.Node(firstNode); n == nil || n.Index != 1 || s.LastStamp() != start {
-		t.Errorf("node %+v, stamp %d", n, s.LastStamp())
+	if n := s.Node(firstNode); n == nil || n.Index != 1 {
+		t.Errorf("got the first host %+v, want one from entry 1", n)
 	}
+
 	w.refused(&entry.Genesis{Payload: storedGenesis(t)}, fleet.Conflict)
 }
 
@@ -84,6 +96,7 @@ func TestNothingBeforeGenesis(t *testing.T) {
 	}
 }
 
+// A genesis must be signed by this fleet's root key, and must be consistent in itself.
 func TestGenesisRefuses(t *testing.T) {
 	foreign := key('R', 1)
 	edit := func(change func(*identity.GenesisPayload)) []byte {
@@ -91,6 +104,7 @@ func TestGenesisRefuses(t *testing.T) {
 		change(&p)
 		return identity.SignGenesis(rootKey, p)
 	}
+
 	for name, c := range map[string]struct {
 		payload []byte
 		kind    fleet.Kind
@@ -109,12 +123,15 @@ func TestGenesisRefuses(t *testing.T) {
 	}
 }
 
+// A trust.json is accepted only if the root key signed it and it is newer, by epoch and then by version.
 func TestTrust(t *testing.T) {
 	w := newWorld(t)
 	next := func(version, epoch uint32, voters int) *entry.Trust {
 		return &entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, version, epoch, voters)}
 	}
 	watch := w.fsm.Store().WatchTrust()
+
+	// The current version, another root key's signature and an altered file are refused.
 	w.refused(next(1, 0, 1), fleet.Conflict)
 	foreign := &entry.Trust{Stamp: w.now, Trust: trustJSON(t, key('R', 1), 2, 0, 3)}
 	w.refused(foreign, fleet.Unauthenticated)
@@ -123,23 +140,28 @@ func TestTrust(t *testing.T) {
 	if a := w.apply(altered); a.Err == nil {
 		t.Error("an altered trust.json was accepted")
 	}
+
+	// A newer one is stored, and wakes its watchers.
 	if got := w.must(next(2, 5, 3)).(*identity.Trust); got.Version != 2 || got.K != 2 {
-		t.Errorf("trust %+v", got)
+		t.Errorf("got %+v, want version 2 with threshold 2", got)
 	}
-	select {
-	case <-watch:
-	default:
+	if !hasFired(watch) {
 		t.Error("the watch did not fire")
 	}
+
+	// Neither the same version nor an earlier epoch can follow it.
 	w.refused(next(2, 5, 3), fleet.Conflict)
 	w.refused(next(3, 4, 3), fleet.Conflict)
 	w.must(next(3, 5, 5))
+
 	// A version can be skipped, and is then rejected if it arrives later.
 	w.must(next(5, 5, 3))
 	w.refused(next(4, 5, 5), fleet.Conflict)
+
 	// A later epoch wins regardless of version, because a recovery may not know the latest version.
 	w.must(next(3, 6, 1))
 	w.refused(next(9, 5, 5), fleet.Conflict)
+
 	if o := w.fsm.Store().Operators(); len(o) != 1 {
 		t.Errorf("%d operators; a trust.json update must not create any", len(o))
 	}
@@ -210,21 +232,27 @@ func TestForgedAuthority(t *testing.T) {
 			w := newWorld(t)
 			e := w.send(5, nil)
 			c.forge(w, e)
+
 			w.refused(e, c.kind)
 			if w.fsm.Store().Command(fleet.CommandID(uuid(5))) != nil {
-				t.Error("the command exists")
+				t.Error("the refused command was stored")
 			}
 		})
 	}
 }
 
+// An operator may send a command only with "*" or with the exact name of the operation.
 func TestOperatorPermissions(t *testing.T) {
 	for name, c := range map[string]struct {
 		may []string
 		ok  bool
 	}{
-		"all": {[]string{"*"}, true}, "this": {[]string{"AddTagsToResource", "SendCommand"}, true}, "another": {[]string{"CreateActivation"}, false},
-		"a prefix": {[]string{"Send"}, false}, "another case": {[]string{"sendcommand"}, false}, "nothing": {nil, false},
+		"all":          {[]string{"*"}, true},
+		"this":         {[]string{"AddTagsToResource", "SendCommand"}, true},
+		"another":      {[]string{"CreateActivation"}, false},
+		"a prefix":     {[]string{"Send"}, false},
+		"another case": {[]string{"sendcommand"}, false},
+		"nothing":      {nil, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -232,6 +260,7 @@ func TestOperatorPermissions(t *testing.T) {
 			txn := w.fsm.Store().Write()
 			txn.PutOperator(&fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{key('O', 7).Public(), operatorKey.Public()}, May: c.may})
 			txn.Commit()
+
 			if c.ok {
 				w.must(w.send(1, nil))
 			} else {
@@ -241,10 +270,13 @@ func TestOperatorPermissions(t *testing.T) {
 	}
 }
 
+// A client that lost the answer sends the same signed request again. Its nonce identifies it, so it
+// gets the first answer and creates nothing.
 func TestRetriedRequestIsAppliedOnce(t *testing.T) {
 	w := newWorld(t)
 	first := w.send(1, nil)
 	made := w.must(first).(*fleet.Command)
+
 	again := *first
 	again.ID = uuid(2) // a new leader generates a different ID
 	again.Stamp += second
@@ -262,7 +294,9 @@ func TestRetriedRequestIsAppliedOnce(t *testing.T) {
 	other.Proof = identity.SignProof(operatorKey, p)
 	w.refused(other, fleet.Conflict)
 	p.Operation, p.Body = "DeleteActivation", fleet.Sum(first.Request)
-	del := &entry.DeleteActivation{Authority: entry.Authority{Stamp: w.now, Request: first.Request, Proof: identity.SignProof(operatorKey, p)}}
+	del := &entry.DeleteActivation{Authority: entry.Authority{
+		Stamp: w.now, Request: first.Request, Proof: identity.SignProof(operatorKey, p),
+	}}
 	w.refused(del, fleet.Conflict)
 
 	// An expired proof is rejected, and its nonce is pruned.
@@ -284,15 +318,20 @@ func proofOf(tb testing.TB, b []byte) *identity.SignedProof {
 	return p
 }
 
+// Each kind of request, applied twice in a row, gets the same answer and changes the state only once.
 func TestRetriesOfEveryKind(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
-	tags := []entry.Tag{{Key: "role", Value: "web"}}
+	host := string(firstNode)
+	label := entry.AddTagsToResourceV1{ResourceType: "ManagedInstance", ResourceId: host, Tags: []entry.Tag{{Key: "role", Value: "web"}}}
+	unlabel := entry.RemoveTagsFromResourceV1{ResourceType: "ManagedInstance", ResourceId: host, TagKeys: []string{"role", "none"}}
+	firstRequest := len(w.log)
+
 	for _, body := range []entry.Body{
 		&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(1), activation(1, 1))},
-		&entry.AddTags{Authority: w.authority("AddTagsToResource", "", entry.AddTagsToResourceV1{ResourceType: "ManagedInstance", ResourceId: string(firstNode), Tags: tags})},
-		&entry.RemoveTags{Authority: w.authority("RemoveTagsFromResource", "", entry.RemoveTagsFromResourceV1{ResourceType: "ManagedInstance", ResourceId: string(firstNode), TagKeys: []string{"role", "none"}})},
-		&entry.DeleteActivation{Authority: w.authority("DeleteActivation", "", entry.DeleteActivationV1{ActivationId: uuid(1)})},
+		&entry.AddTags{Authority: w.authority("AddTagsToResource", "", label)},
+		&entry.RemoveTags{Authority: w.authority("RemoveTagsFromResource", "", unlabel)},
+		w.deactivate(1),
 		w.send(1, nil), w.cancel(1, firstNode), w.cancel(1), w.target("web", nil), w.removeTarget("web"),
 		w.rename(1, "web7"),
 		w.remove(1), w.leave(2),
@@ -301,15 +340,15 @@ func TestRetriesOfEveryKind(t *testing.T) {
 	} {
 		first := w.must(body)
 		hash := w.fsm.Hash()
-		second := w.must(body)
-		if fmt.Sprint(first) != fmt.Sprint(second) || w.fsm.Hash() != hash {
-			t.Errorf("%s: answered %v, then %v", body.Kind(), first, second)
-		}
+
+		retry := w.must(body)
+		wantSame(t, fmt.Sprintf("answer to a repeated %s", body.Kind()), fmt.Sprint(retry), fmt.Sprint(first))
+		wantSame(t, fmt.Sprintf("hash after a repeated %s", body.Kind()), w.fsm.Hash(), hash)
 	}
+
 	// A retry still returns the ID after the activation was deleted.
-	if a := w.must(&entry.CreateActivation{Authority: w.replay(4)}).(*fleet.Activation); a.ID != fleet.ActivationID(uuid(1)) {
-		t.Errorf("activation %+v", a)
-	}
+	a := w.must(&entry.CreateActivation{Authority: w.replay(firstRequest)}).(*fleet.Activation)
+	wantSame(t, "ID of the activation", a.ID, fleet.ActivationID(uuid(1)))
 }
 
 // replay returns the Authority of entry n in the log.
@@ -319,6 +358,7 @@ func (w *world) replay(n int) entry.Authority {
 	return *body.(authority).Signed()
 }
 
+// A key with MaxNonces unexpired requests is throttled until some of them expire.
 func TestNoncesAreBounded(t *testing.T) {
 	testcheck.Long(t)
 	w := newWorld(t)
@@ -331,11 +371,13 @@ func TestNoncesAreBounded(t *testing.T) {
 		})
 	}
 	txn.Commit()
+
 	w.refused(w.send(1, nil), fleet.Throttled)
 	w.now += 61 * second
 	w.must(w.send(1, nil)) // the expired ones make room
 }
 
+// An entry from a leader whose clock is behind takes effect at the last stamp, not at its own.
 func TestStampsNeverDecrease(t *testing.T) {
 	w := newWorld(t)
 	w.now += 100 * second
@@ -343,6 +385,7 @@ func TestStampsNeverDecrease(t *testing.T) {
 	if got := w.fsm.Store().LastStamp(); got != w.now {
 		t.Errorf("LastStamp = %d; want %d", got, w.now)
 	}
+
 	enrol := w.join(1, 1)
 	enrol.Stamp = start - 1000*second
 	n := w.must(enrol).(*fleet.Node)
@@ -351,28 +394,33 @@ func TestStampsNeverDecrease(t *testing.T) {
 	}
 }
 
+// Try returns the answer that Apply would give, and changes nothing.
 func TestTry(t *testing.T) {
 	w := newWorld(t)
 	hash := w.fsm.Hash()
 	e := w.send(1, nil)
+
 	answer := w.fsm.Try(e)
 	if c, ok := answer.Value.(*fleet.Command); !ok || answer.Err != nil || c.ID != fleet.CommandID(uuid(1)) {
-		t.Errorf("Try = %+v", answer)
+		t.Errorf("Try = %+v; want command %s", answer, uuid(1))
 	}
 	if w.fsm.Hash() != hash || w.fsm.Applied() != 1 || w.fsm.Store().Command(fleet.CommandID(uuid(1))) != nil {
 		t.Error("Try changed the state")
 	}
+
 	w.must(e)
 	if answer := w.fsm.Try(w.join(1, 1)); fleet.KindOf(answer.Err) != fleet.NotFound {
 		t.Errorf("Try = %+v; want NotFound", answer)
 	}
 }
 
+// WaitApplied returns once the entry is applied, or when its context ends.
 func TestWaitApplied(t *testing.T) {
 	w := newWorld(t)
 	if err := w.fsm.WaitApplied(t.Context(), 1); err != nil {
 		t.Error(err)
 	}
+
 	done := make(chan error)
 	go func() { done <- w.fsm.WaitApplied(t.Context(), 3) }()
 	w.createActivation(1, 1)
@@ -380,6 +428,7 @@ func TestWaitApplied(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if err := w.fsm.WaitApplied(ctx, 4); !errors.Is(err, context.DeadlineExceeded) {
@@ -387,11 +436,12 @@ func TestWaitApplied(t *testing.T) {
 	}
 }
 
-// randomLog applies n entries, valid and not, chosen by the seed.
+// randomLog applies n entries, valid and not, chosen by the seed. Time sometimes runs backwards.
 func randomLog(w *world, seed uint64, n int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	hosts, activations, commands := 1, 0, 0
 	pick := func(n int) int { return r.IntN(max(n, 1)) }
+
 	for range n {
 		w.now += int64(r.IntN(20)-3) * second
 		switch r.IntN(25) {
@@ -401,10 +451,11 @@ func randomLog(w *world, seed uint64, n int) {
 				w.apply(w.createReplacing(activations, pick(hosts+1)))
 				break
 			}
-			w.apply(&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(activations),
-				activation(activations, int64(1+r.IntN(5)), entry.Tag{Key: "a", Value: fmt.Sprint(activations)}, entry.Tag{Key: "b", Value: "1"}))})
+			tags := []entry.Tag{{Key: "a", Value: fmt.Sprint(activations)}, {Key: "b", Value: "1"}}
+			request := activation(activations, int64(1+r.IntN(5)), tags...)
+			w.apply(&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(activations), request)})
 		case 1:
-			w.apply(&entry.DeleteActivation{Authority: w.authority("DeleteActivation", "", entry.DeleteActivationV1{ActivationId: uuid(pick(activations))})})
+			w.apply(w.deactivate(pick(activations)))
 		case 2, 3:
 			// Use a recent activation, because time jumps and older ones have expired. A removed host
 			// cannot rejoin, so skip to the next.
@@ -412,7 +463,7 @@ func randomLog(w *world, seed uint64, n int) {
 			if a.Err == nil || w.fsm.Store().Removal(nodeID(hosts)) != nil {
 				hosts++
 			}
-		case 4:
+		case 4: // a host that has already joined asks again
 			w.apply(w.join(1+pick(activations), pick(hosts)))
 		case 5:
 			tags := []entry.Tag{{Key: fmt.Sprintf("k%d", r.IntN(70)), Value: fmt.Sprint(r.IntN(3))}, {Key: "role", Value: fmt.Sprint(r.IntN(3))}}
@@ -464,7 +515,8 @@ func randomLog(w *world, seed uint64, n int) {
 		case 12:
 			host := pick(hosts)
 			change, err := identity.NewAddressChange(identity.AddressChange{
-				Fleet: fleetID, Node: nodeID(host), Address: fmt.Sprintf("10.1.0.%d:7790", r.IntN(256)), Epoch: uint32(w.now/second) + uint32(r.IntN(700)),
+				Fleet: fleetID, Node: nodeID(host), Address: fmt.Sprintf("10.1.0.%d:7790", r.IntN(256)),
+				Epoch: uint32(w.now/second) + uint32(r.IntN(700)),
 			}, key('A', host))
 			testcheck.NoError(w.tb, err)
 			w.apply(&entry.Address{Stamp: w.now, Request: change})
@@ -482,7 +534,10 @@ func randomLog(w *world, seed uint64, n int) {
 		case 19:
 			w.apply(w.dismiss(fmt.Sprint("op", r.IntN(5))))
 		case 21:
-			w.apply(w.marks(fleet.VoterMark{Node: nodeID(r.IntN(3)), Term: 1, Index: 1 + r.Uint64N(100)}, fleet.VoterMark{Node: nodeID(3 + r.IntN(2))}))
+			w.apply(w.marks(
+				fleet.VoterMark{Node: nodeID(r.IntN(3)), Term: 1, Index: 1 + r.Uint64N(100)},
+				fleet.VoterMark{Node: nodeID(3 + r.IntN(2))},
+			))
 		case 23:
 			w.apply(w.backups(fmt.Sprint("b", r.IntN(3)), func(req *entry.ScheduleBackupV1) { req.Keep = r.IntN(4) }))
 			w.apply(w.noBackups(fmt.Sprint("b", r.IntN(3))))
@@ -509,6 +564,7 @@ func TestDeterminism(t *testing.T) {
 	randomLog(w, 1, 100)
 	w.quick = true
 	randomLog(w, 2, n)
+
 	accepted := 0
 	replicas := []*FSM{New(fleetID), New(fleetID), New(fleetID)}
 	for i, b := range w.log {
@@ -520,6 +576,7 @@ func TestDeterminism(t *testing.T) {
 				accepted++
 			}
 		}
+
 		if texts[0] != texts[1] || texts[0] != texts[2] {
 			t.Fatalf("entry %d got different responses: %q", i+1, texts)
 		}
@@ -529,17 +586,12 @@ func TestDeterminism(t *testing.T) {
 			}
 		}
 	}
-	several := 0
-	for _, c := range w.fsm.Store().AllCommands() {
-		if len(c.Targets) > 1 {
-			several++
-		}
-	}
-	if several == 0 {
+	wantSame(t, "hash of the replicas, against the one that produced the log", replicas[0].Hash(), w.fsm.Hash())
+
+	// The comparison means something only if the log has accepted entries, and targets that could be misordered.
+	hasSeveralTargets := func(c *fleet.Command) bool { return len(c.Targets) > 1 }
+	if !slices.ContainsFunc(w.fsm.Store().AllCommands(), hasSeveralTargets) {
 		t.Error("no command is for several hosts: the log tests nothing")
-	}
-	if replicas[0].Hash() != w.fsm.Hash() {
-		t.Error("the replicas differ from the first")
 	}
 	if accepted < len(w.log) { // each entry is applied to 3 replicas
 		t.Errorf("only %d of %d answers were accepted: the log tests nothing", accepted, 3*len(w.log))

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +29,8 @@ const (
 
 var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
 
-// key returns the deterministic test key number n of a kind.
+// key returns the deterministic test key number n of a kind: 'R' for a root key, 'O' for an operator's,
+// 'A' for a host's agent key, 'Q' and 'I' for a voter's quorum and issuer keys.
 func key(kind byte, n int) identity.PrivateKey {
 	return keyFromSeed([32]byte{kind, byte(n), byte(n >> 8), byte(n >> 16)})
 }
@@ -47,7 +49,7 @@ func code(n int) identity.Code { return identity.Code{'C', byte(n)} }
 // uuid is the ID number n.
 func uuid(n int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012x", n) }
 
-// trustJSON is a version of trust.json with this many voters.
+// trustJSON is a signed trust.json in which the first few hosts are the voters.
 func trustJSON(tb testing.TB, root identity.PrivateKey, version, epoch uint32, voters int) []byte {
 	tb.Helper()
 	t := identity.Trust{Fleet: fleet.IDOf(root.Public()), Version: version, Epoch: epoch, K: identity.ThresholdFor(voters)}
@@ -58,6 +60,7 @@ func trustJSON(tb testing.TB, root identity.PrivateKey, version, epoch uint32, v
 	if version == 1 {
 		t.FirstOperator = &identity.TrustOperator{Name: "ada", Key: operatorKey.Public()}
 	}
+
 	b, err := identity.SignTrust(root, t)
 	testcheck.NoError(tb, err)
 	return b
@@ -146,17 +149,20 @@ func (w *world) apply(body entry.Body) Answer {
 	return w.applyBytes(b)
 }
 
+// applyBytes is like apply, for an encoded entry.
 func (w *world) applyBytes(b []byte) Answer {
 	w.tb.Helper()
 	var before fleet.Digest
 	if !w.quick {
 		before = w.fsm.Hash()
 	}
+
 	w.index++
 	w.log = append(w.log, b)
 	answer := w.fsm.Apply(&raft.Log{Index: w.index, Type: raft.LogCommand, Data: b}).(Answer)
+
 	if answer.Index != w.index || w.fsm.Applied() != w.index {
-		w.tb.Errorf("entry %d was answered as %d, and %d is applied", w.index, answer.Index, w.fsm.Applied())
+		w.tb.Errorf("got the answer for entry %d and the applied index %d, want %d for both", answer.Index, w.fsm.Applied(), w.index)
 	}
 	if !w.quick && answer.Err != nil && w.fsm.Hash() != before {
 		w.tb.Errorf("entry %d was refused (%v) and changed the state", w.index, answer.Err)
@@ -169,7 +175,7 @@ func (w *world) must(body entry.Body) any {
 	w.tb.Helper()
 	answer := w.apply(body)
 	if answer.Err != nil {
-		w.tb.Fatalf("%s: %v", body.Kind(), answer.Err)
+		w.tb.Fatalf("%s: got %v, want it accepted", body.Kind(), answer.Err)
 	}
 	return answer.Value
 }
@@ -216,6 +222,7 @@ func activation(n int, limit int64, tags ...entry.Tag) entry.CreateActivationV1 
 	}
 }
 
+// createActivation commits the activation number n.
 func (w *world) createActivation(n int, limit int64, tags ...entry.Tag) *fleet.Activation {
 	w.tb.Helper()
 	e := &entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(n), activation(n, limit, tags...))}
@@ -229,6 +236,7 @@ func replacing(n, old int) entry.CreateActivationV1 {
 	return entry.CreateActivationV1{PublicKey: base64.StdEncoding.EncodeToString(public[:]), Replaces: string(nodeID(old))}
 }
 
+// createReplacing is the signed form of replacing.
 func (w *world) createReplacing(n, old int) *entry.CreateActivation {
 	w.tb.Helper()
 	return &entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(n), replacing(n, old))}
@@ -290,6 +298,7 @@ func (w *world) appoint(name string, n int, may ...string) *entry.CreateOperator
 	return &entry.CreateOperator{Authority: w.authority("CreateOperator", "", newOperator(name, n, may...))}
 }
 
+// dismiss returns the first operator's request to revoke an operator.
 func (w *world) dismiss(name string) *entry.DeleteOperator {
 	w.tb.Helper()
 	return &entry.DeleteOperator{Authority: w.authority("DeleteOperator", "", entry.DeleteOperatorV1{Name: name})}
@@ -324,10 +333,12 @@ func (w *world) rotate(version uint32, key byte) *entry.GossipKey {
 	}
 }
 
+// rotation returns a later step of a gossip key rotation, which needs no operator.
 func (w *world) rotation(step entry.GossipStep, version uint32) *entry.GossipKey {
 	return &entry.GossipKey{Stamp: w.now, Step: step, Version: version}
 }
 
+// nodeID is the ID of host n. Host 0 is the fleet's first voter.
 func nodeID(n int) fleet.NodeID { return fleet.NodeIDOf(key('A', n).Public()) }
 
 // send is a request to run the document on all nodes; edit changes it.
@@ -357,6 +368,7 @@ func (w *world) target(name string, edit func(*entry.PutTargetV1)) *entry.PutTar
 	return &entry.PutTarget{Authority: w.authority("PutTarget", "", req)}
 }
 
+// removeTarget is a request to delete a saved target.
 func (w *world) removeTarget(name string) *entry.DeleteTarget {
 	w.tb.Helper()
 	return &entry.DeleteTarget{Authority: w.authority("DeleteTarget", "", entry.DeleteTargetV1{Name: name})}
@@ -366,7 +378,8 @@ func (w *world) removeTarget(name string) *entry.DeleteTarget {
 func (w *world) backups(name string, edit func(*entry.ScheduleBackupV1)) *entry.ScheduleBackup {
 	w.tb.Helper()
 	req := entry.ScheduleBackupV1{
-		Name: name, Schedule: "cron(0 2 * * ? *)", Timezone: "Europe/Berlin", Directory: "/srv/backup", Keep: 14, Recipients: []string{"age1abc"},
+		Name: name, Schedule: "cron(0 2 * * ? *)", Timezone: "Europe/Berlin",
+		Directory: "/srv/backup", Keep: 14, Recipients: []string{"age1abc"},
 	}
 	if edit != nil {
 		edit(&req)
@@ -374,6 +387,7 @@ func (w *world) backups(name string, edit func(*entry.ScheduleBackupV1)) *entry.
 	return &entry.ScheduleBackup{Authority: w.authority("ScheduleBackup", "", req)}
 }
 
+// noBackups is a request to delete a backup schedule.
 func (w *world) noBackups(name string) *entry.ScheduleBackup {
 	w.tb.Helper()
 	return &entry.ScheduleBackup{Authority: w.authority("ScheduleBackup", "", entry.ScheduleBackupV1{Name: name, Remove: true})}
@@ -406,6 +420,7 @@ func (s *memorySink) Write(b []byte) (int, error) {
 	}
 	return s.Buffer.Write(b)
 }
+
 func (s *memorySink) ID() string    { return "memory" }
 func (s *memorySink) Cancel() error { s.cancelled = true; return nil }
 func (s *memorySink) Close() error  { s.closed = true; return nil }
@@ -414,4 +429,43 @@ func (s *memorySink) Close() error  { s.closed = true; return nil }
 func restore(b []byte) (*FSM, error) {
 	f := New(fleetID)
 	return f, f.Restore(io.NopCloser(bytes.NewReader(b)))
+}
+
+// roundTrip restores a snapshot of f into a new replica, and returns an error unless the two have the same state.
+func roundTrip(tb testing.TB, f *FSM) (*FSM, error) {
+	tb.Helper()
+	restored, err := restore(snapshotOf(tb, f))
+	if err != nil {
+		return nil, fmt.Errorf("the replica's own snapshot was rejected: %w", err)
+	}
+	if got, want := restored.Hash(), f.Hash(); got != want {
+		return nil, fmt.Errorf("the restored state has the hash %s, want %s", got, want)
+	}
+	return restored, nil
+}
+
+// wantSame checks one value, which what names in the failure.
+func wantSame[T comparable](tb testing.TB, what string, got, want T) {
+	tb.Helper()
+	if got != want {
+		tb.Errorf("%s: got %+v, want %+v", what, got, want)
+	}
+}
+
+// wantErrorText checks that there is an error, and that its message contains part.
+func wantErrorText(tb testing.TB, err error, part string) {
+	tb.Helper()
+	if err == nil || !strings.Contains(err.Error(), part) {
+		tb.Errorf("got the error %v, want one with %q", err, part)
+	}
+}
+
+// hasFired reports whether a watch channel is closed.
+func hasFired(watch <-chan struct{}) bool {
+	select {
+	case <-watch:
+		return true
+	default:
+		return false
+	}
 }
