@@ -14,6 +14,7 @@ func (w *world) extend(id fleet.CommandID) *entry.Mint {
 	return &entry.Mint{Stamp: w.now, Command: id, Attempt: 1, N: c.Mint.N + 1, NotBefore: w.now, Extend: true}
 }
 
+// An extension gives a command its delivery timeout again, up to 300 seconds after it was sent.
 func TestExtensionLimits(t *testing.T) {
 	const refused = 0
 	for _, tc := range []struct {
@@ -134,6 +135,7 @@ func (w *world) windowCommand() *fleet.Command {
 	return w.fsm.Store().OpenCommands()[0]
 }
 
+// The command of a window's run is extended only while that run may still start work.
 func TestExtensionWithinARun(t *testing.T) {
 	t.Run("it ends at the cutoff", func(t *testing.T) {
 		w := newWorld(t)

@@ -18,6 +18,7 @@ func (w *world) patchNight(task fleet.WindowTask) *entry.Define {
 
 var installTask = fleet.WindowTask{Name: "install", Patch: fleet.PatchInstall}
 
+// A window that the built-in patch owner owns outlives its author's login, but runs nothing except a plain installation.
 func TestPatchOwnerOnlyPatches(t *testing.T) {
 	withHook := installTask
 	withHook.Parameters = map[string][]string{"Before": {"id"}}
@@ -42,7 +43,7 @@ func TestPatchOwnerOnlyPatches(t *testing.T) {
 
 			sent := w.fsm.Store().OpenCommands()
 			if ran := len(sent) > 0; ran != c.runs {
-				t.Fatalf("sent %d commands: %+v", len(sent), w.fsm.Store().Execution(id).Execution)
+				t.Fatalf("sent %d commands, want a command: %v; the run is %+v", len(sent), c.runs, w.fsm.Store().Execution(id).Execution)
 			}
 			mustRoundTrip(t, w.fsm)
 		})

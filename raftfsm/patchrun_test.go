@@ -39,6 +39,8 @@ func TestPatchRunNeedsItsLevel(t *testing.T) {
 	w.must(w.install(1, &fleet.PatchRunPart{}))
 }
 
+// A patch command may claim only hosts that its sender can reach, and may link only to the first
+// command of the sender's own run.
 func TestPatchRunClaims(t *testing.T) {
 	web, db := []fleet.NodeID{nodeID(otherWebHost)}, []fleet.NodeID{nodeID(dbHost)}
 	w := teams(t)
@@ -71,6 +73,8 @@ func TestPatchRunClaims(t *testing.T) {
 	w.refused(script, fleet.Invalid)
 }
 
+// A command's part in a patch run survives a snapshot and cannot be altered. The view for older
+// clients omits such commands.
 func TestPatchRunInBackups(t *testing.T) {
 	w := teams(t)
 	parts := []*fleet.PatchRunPart{nil, {Canaries: true, Later: []fleet.NodeID{nodeID(otherWebHost)}}, partOfRun(1), {}}
@@ -89,7 +93,7 @@ func TestPatchRunInBackups(t *testing.T) {
 		}
 		included := view.Command(id) != nil || view.Request(entry.KindSendCommand, uuid(n)) != nil
 		if included != (part == nil) {
-			t.Errorf("the view for release 0.4.0 includes command %d: %v", n, included)
+			t.Errorf("the view for release 0.4.0 includes command %d: %v, want %v", n, included, part == nil)
 		}
 	}
 

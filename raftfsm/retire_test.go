@@ -1,9 +1,7 @@
 package raftfsm
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"testing"
 	"time"
 
@@ -26,43 +24,50 @@ func TestRetire(t *testing.T) {
 		t.Fatal("the first command has not ended")
 	}
 	before := snapshotOf(t, w.fsm)
+
 	retire := func(want int) {
 		t.Helper()
 		if got := w.must(&entry.Retire{Stamp: w.now}); got != want {
-			t.Errorf("%v commands are gone, want %d", got, want)
+			t.Errorf("%v commands were retired, want %d", got, want)
 		}
 	}
+
+	// Command 1 is kept until the last nanosecond.
 	w.now = ended.Ended + int64(entry.KeptFor) - 1
 	retire(0)
 	w.now++
 	if a := w.fsm.Try(&entry.Retire{Stamp: w.now}); a.Value != 1 || w.fsm.Store().Command(ended.ID) == nil {
-		t.Errorf("Try says %+v, want one, and nothing changed", a)
+		t.Errorf("Try = %+v, want one command counted and none deleted", a)
 	}
 	retire(1)
+
+	// Its data goes with it, except the document, which command 2 shares.
 	store := w.fsm.Store()
-	if store.Command(ended.ID) != nil || len(store.Shards()) != 0 || store.Request(entry.KindSendCommand, string(ended.ID)) != nil {
-		t.Error("something is left of the command")
-	}
+	wantSame(t, "command", store.Command(ended.ID), nil)
+	wantSame(t, "shards", len(store.Shards()), 0)
+	wantSame(t, "signed request", store.Request(entry.KindSendCommand, string(ended.ID)), nil)
 	for _, r := range store.Requests() {
 		if r.Kind == entry.KindCancelCommand {
-			t.Error("its cancel is left")
+			t.Error("the command's cancel request is still stored")
 		}
 	}
 	if store.Content(ended.Document) == nil {
-		t.Error("the document is gone, and an open command has it")
+		t.Error("the document was deleted, although an open command uses it")
 	}
+
 	w.now = w.command(2).Expires + int64(entry.KeptFor)
 	retire(0) // an open command is kept regardless of age
 	w.must(&entry.Expire{Stamp: w.now, Command: w.command(2).ID, Attempt: 1})
 	w.now += int64(entry.KeptFor)
 	retire(1)
 	if got := store.Contents(); len(got) != 0 {
-		t.Errorf("%d documents are left of no command", len(got))
+		t.Errorf("%d documents are left, want none", len(got))
 	}
+
 	if _, err := restore(snapshotOf(t, w.fsm)); err != nil {
-		t.Errorf("a snapshot after it: %v", err)
+		t.Errorf("got %v, want the replica's own snapshot accepted", err)
 	}
-	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(before))); err == nil {
+	if err := restoreInto(w.fsm, before); err == nil {
 		t.Error("a snapshot brought a command back")
 	}
 }

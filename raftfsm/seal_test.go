@@ -3,7 +3,6 @@ package raftfsm
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"runtime"
 	"slices"
 	"testing"
@@ -41,6 +40,7 @@ func (w *world) end(n int) {
 	w.next = 0
 }
 
+// Some time after a command ends, a Seal replaces its rows with the digest of their history.
 func TestSeal(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(3)
@@ -49,9 +49,11 @@ func TestSeal(t *testing.T) {
 	w.end(1)
 	ended := w.command(1)
 	rows := w.fsm.Store().Invocations(ended.ID)
+
 	w.now = ended.Ended + int64(entry.SealedAfter) - 1
 	w.refused(w.seal(1), fleet.Conflict) // SealedAfter has not passed
 	w.now++
+
 	forged := w.seal(1)
 	forged.Digest = fleet.Sum([]byte("what a stolen leader says"))
 	w.refused(forged, fleet.Conflict)
@@ -61,51 +63,56 @@ func TestSeal(t *testing.T) {
 	history := entry.EncodeHistory(ended, rows)
 	c := w.must(e).(*fleet.Command)
 	store := w.fsm.Store()
-	if c.History == nil || c.History.Digest != e.Digest || c.History.Size != uint32(len(history)) || len(store.Shards()) != 0 || store.Invocations(c.ID) != nil {
-		t.Errorf("sealed: %+v, %d shards are left", c.History, len(store.Shards()))
+	if c.History == nil {
+		t.Fatal("the sealed command has no history")
 	}
-	if !slices.Equal(c.Counts, ended.Counts) || c.Ended != ended.Ended || len(c.Targets) != 3 {
-		t.Errorf("command %+v", c)
+	wantSame(t, "digest of the history", c.History.Digest, e.Digest)
+	wantSame(t, "size of the history", c.History.Size, uint32(len(history)))
+	wantSame(t, "shards", len(store.Shards()), 0)
+	wantSame(t, "end of the command", c.Ended, ended.Ended)
+	wantSame(t, "targets", len(c.Targets), 3)
+	if got := store.Invocations(c.ID); got != nil {
+		t.Errorf("got the rows %+v, want none", got)
+	}
+	if !slices.Equal(c.Counts, ended.Counts) {
+		t.Errorf("got the counts %v, want %v", c.Counts, ended.Counts)
 	}
 	if back, err := entry.ParseHistory(history, c); err != nil || fmt.Sprint(back) != fmt.Sprint(rows) {
 		t.Errorf("its history has %+v, %v; want %+v", back, err, rows)
 	}
 
 	// A repeated or forged Seal, a late result and a cancel all change nothing.
-	hash := store.Command(c.ID)
+	sealed := store.Command(c.ID)
 	w.must(e)
 	w.refused(forged, fleet.Conflict)
 	w.must(w.results(c, fleet.Invocation{Index: 1, State: fleet.Failed, Code: 1}))
 	w.must(w.cancel(1))
-	if store.Command(c.ID) != hash || len(store.Shards()) != 0 {
+	if store.Command(c.ID) != sealed || len(store.Shards()) != 0 {
 		t.Errorf("a sealed command changed to %+v", store.Command(c.ID))
 	}
 
 	// The archived command survives a restore, and an older snapshot cannot unarchive it.
 	after := snapshotOf(t, w.fsm)
-	other, err := restore(after)
-	if err != nil || other.Hash() != w.fsm.Hash() {
-		t.Errorf("restored: %v", err)
-	}
-	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(before))); err == nil {
+	mustRoundTrip(t, w.fsm)
+	if err := restoreInto(w.fsm, before); err == nil {
 		t.Error("a snapshot unarchived a command")
 	}
 
 	// A replica that still has the rows accepts only the matching digest.
 	old, err := restore(before)
 	testcheck.NoError(t, err)
-	if err := old.Restore(io.NopCloser(bytes.NewReader(after))); err != nil {
+	if err := restoreInto(old, after); err != nil {
 		t.Errorf("a replica that has the rows rejected their digest: %v", err)
 	}
-	if old, err = restore(before); err != nil {
-		t.Fatal(err)
-	}
+
+	old, err = restore(before)
+	testcheck.NoError(t, err)
 	txn := w.fsm.Store().Write()
 	changed := *c
 	changed.History = &fleet.History{Digest: forged.Digest, Size: 9}
 	txn.PutCommand(&changed)
 	txn.Commit()
-	if err := old.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))); err == nil {
+	if err := restoreInto(old, snapshotOf(t, w.fsm)); err == nil {
 		t.Error("a replica that has the rows accepted a different history")
 	}
 

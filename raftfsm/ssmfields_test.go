@@ -18,14 +18,16 @@ func TestSSMFieldsNeedRoleLevel(t *testing.T) {
 		&entry.CreateActivation{Authority: w.authority("CreateActivation", uuid(2), literal)},
 		w.send(3, func(r *entry.SendCommandV1) { r.ServiceRoleArn = "arn" }),
 	}
+
 	for _, e := range entries {
 		w.refused(e, fleet.Unavailable)
 	}
+
 	w.level()
 	w.must(entries[0])
 	w.must(entries[1])
 	if role := w.must(entries[2]).(*fleet.Command).ServiceRole; role != "arn" {
-		t.Errorf("the command has the role %q", role)
+		t.Errorf("the command has the role %q, want arn", role)
 	}
 	_, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
