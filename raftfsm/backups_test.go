@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"fleet/node/fleet"
@@ -11,23 +10,28 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// A schedule is created, replaced, and deleted together with its signed request. The number of schedules is limited.
 func TestScheduleBackup(t *testing.T) {
 	w := newWorld(t)
 	made := w.must(w.backups("nightly", nil)).(*fleet.BackupSchedule)
-	if made.Name != "nightly" || made.Directory != "/srv/backup" || made.Keep != 14 || made.Operator != "ada" || made.Modified != w.now {
-		t.Errorf("made %+v", made)
-	}
+	wantSame(t, "Name", made.Name, "nightly")
+	wantSame(t, "Directory", made.Directory, "/srv/backup")
+	wantSame(t, "Keep", made.Keep, 14)
+	wantSame(t, "Operator", made.Operator, "ada")
+	wantSame(t, "Modified", made.Modified, w.now)
+
 	w.now += second
 	again := w.must(w.backups("nightly", func(r *entry.ScheduleBackupV1) { r.Keep = 3 })).(*fleet.BackupSchedule)
-	if s := w.fsm.Store(); again.Keep != 3 || len(s.BackupSchedules()) != 1 || s.BackupSchedule("nightly") != again {
-		t.Errorf("replaced %+v", again)
-	}
+	wantSame(t, "replaced Keep", again.Keep, 3)
+	wantSame(t, "schedules", len(w.fsm.Store().BackupSchedules()), 1)
+	wantSame(t, "stored schedule", w.fsm.Store().BackupSchedule("nightly"), again)
+
 	w.refused(w.noBackups("weekly"), fleet.NotFound)
 	w.must(w.noBackups("nightly"))
 	w.refused(w.noBackups("nightly"), fleet.NotFound)
-	if s := w.fsm.Store(); s.BackupSchedule("nightly") != nil || s.Request(entry.KindScheduleBackup, "nightly") != nil {
-		t.Error("something is left of it")
-	}
+	wantSame(t, "deleted schedule", w.fsm.Store().BackupSchedule("nightly"), nil)
+	wantSame(t, "its signed request", w.fsm.Store().Request(entry.KindScheduleBackup, "nightly"), nil)
+
 	for i := range entry.MaxBackupSchedules {
 		w.must(w.backups(fmt.Sprint("b", i), nil))
 	}
@@ -62,9 +66,11 @@ func TestForgedSchedules(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			kept := w.must(w.backups("kept", nil))
+
 			w.refused(forge(w), fleet.Unauthenticated)
+
 			if s := w.fsm.Store(); len(s.BackupSchedules()) != 1 || s.BackupSchedule("kept") != kept {
-				t.Error("it changed a schedule")
+				t.Errorf("got the schedules %+v, want only %+v", s.BackupSchedules(), kept)
 			}
 		})
 	}
@@ -76,19 +82,22 @@ func TestScheduleNeedsBothPermissions(t *testing.T) {
 	w.must(w.appoint("bob", 2, "ScheduleBackup"))
 	w.must(w.appoint("eve", 3, "ScheduleBackup", "CreateBackup"))
 	req := entry.ScheduleBackupV1{Name: "b", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{"age1bob"}}
+
 	w.refused(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", req)}, fleet.Denied)
 	row := w.must(&entry.ScheduleBackup{Authority: w.signs("eve", key('O', 3), "ScheduleBackup", "", req)}).(*fleet.BackupSchedule)
 	if err := StillMayBackUp(w.fsm.Store().View, row); err != nil {
 		t.Error(err)
 	}
+
 	w.must(w.dismiss("eve"))
-	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "signed by eve") {
-		t.Errorf("after eve's rights ended: %v", err)
-	}
+	testcheck.Error(t, StillMayBackUp(w.fsm.Store().View, row), fleet.Denied, "signed by eve")
+
 	// Deleting a schedule requires only ScheduleBackup.
-	w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", entry.ScheduleBackupV1{Name: "b", Remove: true})})
+	removal := entry.ScheduleBackupV1{Name: "b", Remove: true}
+	w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", removal)})
 }
 
+// A schedule that includes keys needs its feature level, and an operator who has and keeps all permissions.
 func TestScheduleWithKeys(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "ScheduleBackup", "CreateBackup"))
@@ -105,7 +114,7 @@ func TestScheduleWithKeys(t *testing.T) {
 	w.refused(signedBy("bob", 2), fleet.Denied)
 	row := w.must(signedBy("eve", 3)).(*fleet.BackupSchedule)
 	if err := StillMayBackUp(w.fsm.Store().View, row); err != nil || !row.Keys {
-		t.Errorf("stored %+v: %v", row, err)
+		t.Errorf("stored %+v, %v; want a schedule with keys that may run", row, err)
 	}
 	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "b")); level != entry.BackupKeysLevel {
 		t.Errorf("clients of level %d would get a request that they cannot parse", level)
@@ -113,7 +122,7 @@ func TestScheduleWithKeys(t *testing.T) {
 
 	w.must(w.putOperator("eve", entry.PutOperatorV1{May: []string{"ScheduleBackup", "CreateBackup"}}))
 	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied {
-		t.Errorf("after eve was demoted: %v", err)
+		t.Errorf("after eve was demoted: got %v, want Denied", err)
 	}
 }
 

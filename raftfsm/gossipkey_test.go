@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"bytes"
-	"io"
 	"testing"
 
 	"fleet/node/fleet"
@@ -11,43 +10,65 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// A rotation has three steps, each with the next version: the new key spreads, then it is used, and
+// then the old key is dropped.
 func TestGossipKeyRotation(t *testing.T) {
 	w := newWorld(t)
 	keys := func() *state.GossipKeys { return w.fsm.Store().GossipKeys() }
-	if g := keys(); g.Version != 1 || len(g.Keys) != 1 || !bytes.Equal(g.Keys[0].Key, bytes.Repeat([]byte{9}, 32)) || g.Keys[0].Made != start {
-		t.Fatalf("after genesis %+v", g)
+
+	g := keys()
+	if g.Version != 1 || len(g.Keys) != 1 {
+		t.Fatalf("after genesis: got %+v, want version 1 with one key", g)
+	}
+	if !bytes.Equal(g.Keys[0].Key, bytes.Repeat([]byte{9}, 32)) || g.Keys[0].Made != start {
+		t.Fatalf("after genesis: got %+v, want the genesis key, made at %d", g.Keys[0], start)
 	}
 	w.refused(w.rotation(entry.GossipKeyUsed, 1), fleet.Conflict)
 	w.refused(w.rotation(entry.GossipKeyDropped, 1), fleet.Conflict)
+
+	// Key 2 spreads, while key 1 is still the one in use.
 	w.now += second
 	first := w.rotate(1, 77)
 	w.must(first)
-	if g := keys(); g.Version != 2 || !g.Spreading() || g.Retiring() || g.Newest().N != 2 || g.Newest().Made != w.now || g.Index != w.index || g.Keys[0].N != 1 {
-		t.Errorf("after the first step %+v", g)
-	}
+	g = keys()
+	wantSame(t, "step 1: version", g.Version, 2)
+	wantSame(t, "step 1: spreading", g.Spreading(), true)
+	wantSame(t, "step 1: retiring", g.Retiring(), false)
+	wantSame(t, "step 1: key in use", g.Keys[0].N, 1)
+	wantSame(t, "step 1: newest key", g.Newest().N, 2)
+	wantSame(t, "step 1: time of the newest key", g.Newest().Made, w.now)
+	wantSame(t, "step 1: index", g.Index, w.index)
 	index := w.index
+
 	// A retry succeeds, but a second rotation and a step for the wrong version are rejected.
 	if g := w.must(first).(*state.GossipKeys); g.Version != 2 {
-		t.Errorf("asked again: %+v", g)
+		t.Errorf("a retry got %+v, want version 2", g)
 	}
 	w.refused(w.rotate(2, 78), fleet.Conflict)
 	w.refused(w.rotation(entry.GossipKeyUsed, 1), fleet.Conflict)
 	w.refused(w.rotation(entry.GossipKeyDropped, 2), fleet.Conflict)
+
+	// Key 2 is used. The index remains that of the entry that made it.
 	w.must(w.rotation(entry.GossipKeyUsed, 2))
-	if g := keys(); g.Version != 3 || !g.Retiring() || g.Spreading() || g.Keys[0].N != 2 || g.Newest().N != 2 || g.Index != index {
-		t.Errorf("after the second step %+v", g)
-	}
+	g = keys()
+	wantSame(t, "step 2: version", g.Version, 3)
+	wantSame(t, "step 2: spreading", g.Spreading(), false)
+	wantSame(t, "step 2: retiring", g.Retiring(), true)
+	wantSame(t, "step 2: key in use", g.Keys[0].N, 2)
+	wantSame(t, "step 2: newest key", g.Newest().N, 2)
+	wantSame(t, "step 2: index", g.Index, index)
+
 	w.must(w.rotation(entry.GossipKeyDropped, 3))
 	if g := keys(); g.Version != 4 || len(g.Keys) != 1 || !bytes.Equal(g.Raw()[0], bytes.Repeat([]byte{77}, 32)) {
-		t.Errorf("after the last step %+v", g)
+		t.Errorf("step 3: got %+v, want version 4 with only the new key", g)
 	}
+
 	// The leader can also rotate without an operator's request.
 	w.must(&entry.GossipKey{Stamp: w.now, Step: entry.GossipKeyMade, Version: 4, Key: bytes.Repeat([]byte{5}, 32)})
-	if g := keys(); g.Newest().N != 3 {
-		t.Errorf("after the leader's step %+v", g)
-	}
+	wantSame(t, "newest key after the leader's own rotation", keys().Newest().N, 3)
 }
 
+// A rotation that names an operator needs that operator's valid, permitted and unexpired request.
 func TestForgedGossipKeyRequests(t *testing.T) {
 	mallory := key('M', 0)
 	for name, c := range map[string]struct {
@@ -90,9 +111,11 @@ func TestForgedGossipKeyRequests(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
+
 			w.refused(c.forge(w), c.kind)
+
 			if g := w.fsm.Store().GossipKeys(); g.Version != 1 {
-				t.Errorf("the keys changed: %+v", g)
+				t.Errorf("got the keys %+v, want them unchanged at version 1", g)
 			}
 		})
 	}
@@ -111,20 +134,23 @@ func TestGossipKeySnapshots(t *testing.T) {
 		if steps > 2 {
 			w.must(w.rotation(entry.GossipKeyDropped, 3))
 		}
+
 		snapshot := snapshotOf(t, w.fsm)
 		other := New(fleetID)
-		if err := other.Restore(io.NopCloser(bytes.NewReader(snapshot))); err != nil {
+		if err := restoreInto(other, snapshot); err != nil {
 			t.Fatalf("%d steps: %v", steps, err)
 		}
-		if got, want := other.Store().GossipKeys(), w.fsm.Store().GossipKeys(); got.Version != want.Version || len(got.Keys) != len(want.Keys) || got.Newest().N != want.Newest().N {
+		got, want := other.Store().GossipKeys(), w.fsm.Store().GossipKeys()
+		if got.Version != want.Version || len(got.Keys) != len(want.Keys) || got.Newest().N != want.Newest().N {
 			t.Errorf("%d steps: %+v, want %+v", steps, got, want)
 		}
+
 		if steps == 0 {
 			continue
 		}
 		older := newWorld(t)
-		if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, older.fsm)))); err == nil {
-			t.Errorf("%d steps: a snapshot of before took the keys back", steps)
+		if err := restoreInto(w.fsm, snapshotOf(t, older.fsm)); err == nil {
+			t.Errorf("%d steps: a snapshot from before the rotation was accepted", steps)
 		}
 	}
 }

@@ -1,10 +1,8 @@
 package raftfsm
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"testing"
 
@@ -25,48 +23,47 @@ func (w *world) marks(all ...fleet.VoterMark) *entry.Marks {
 func TestMarks(t *testing.T) {
 	w := newWorld(t)
 	a, b := nodeID(1), nodeID(2)
-	show := func() string {
-		text := ""
-		for _, m := range w.fsm.Store().Marks() {
-			name := map[fleet.NodeID]string{a: "a", b: "b"}[m.Node]
-			text += fmt.Sprintf("%s %d %d; ", name, m.Term, m.Index)
-		}
-		return text
-	}
-	first, second := a, b
-	if b < a {
-		first, second = b, a
-	}
-	names := map[fleet.NodeID]string{a: "a", b: "b"}
-	want := func(one, two string) {
+	// want checks the term and index of each host's mark, and that marks are sorted by host. "" means no mark.
+	want := func(ofA, ofB string) {
 		t.Helper()
-		text := ""
-		for _, half := range []struct {
-			id   fleet.NodeID
-			mark string
-		}{{first, map[string]string{"a": one, "b": two}[names[first]]}, {second, map[string]string{"a": one, "b": two}[names[second]]}} {
-			if half.mark != "" {
-				text += names[half.id] + " " + half.mark + "; "
+		var got, want []string
+		for _, m := range w.fsm.Store().Marks() {
+			got = append(got, fmt.Sprintf("%s %d %d", m.Node, m.Term, m.Index))
+		}
+		for id, mark := range map[fleet.NodeID]string{a: ofA, b: ofB} {
+			if mark != "" {
+				want = append(want, fmt.Sprintf("%s %s", id, mark))
 			}
 		}
-		if got := show(); got != text {
-			t.Errorf("marks are %q, want %q", got, text)
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
+			t.Errorf("marks are %q, want %q", got, want)
 		}
 	}
+
 	w.must(w.marks(fleet.VoterMark{Node: a, Term: 2, Index: 10}, fleet.VoterMark{Node: b}))
 	want("2 10", "0 0")
+
+	// A lower index is ignored, unless its term is higher.
 	w.must(w.marks(fleet.VoterMark{Node: a, Term: 2, Index: 9}, fleet.VoterMark{Node: b, Term: 2, Index: 7}))
 	want("2 10", "2 7")
 	w.must(w.marks(fleet.VoterMark{Node: a, Term: 3, Index: 8}, fleet.VoterMark{Node: b}))
 	want("3 8", "2 7")
+
+	// A host that the entry omits is no longer a voter.
 	w.must(w.marks(fleet.VoterMark{Node: a, Term: 1, Index: 99}))
 	want("3 8", "")
+
+	var tooMany []fleet.VoterMark
+	for n := range entry.MaxMarks + 1 {
+		tooMany = append(tooMany, fleet.VoterMark{Node: nodeID(n)})
+	}
 	for name, bad := range map[string]*entry.Marks{
-		"none":                   w.marks(),
-		"a term without index":   w.marks(fleet.VoterMark{Node: a, Term: 1}),
-		"no node":                w.marks(fleet.VoterMark{Term: 1, Index: 1}),
-		"one twice":              w.marks(fleet.VoterMark{Node: a}, fleet.VoterMark{Node: a}),
-		"more than can be voter": w.marks(make([]fleet.VoterMark, entry.MaxMarks+1)...),
+		"none":                 w.marks(),
+		"a term without index": w.marks(fleet.VoterMark{Node: a, Term: 1}),
+		"no node":              w.marks(fleet.VoterMark{Term: 1, Index: 1}),
+		"one twice":            w.marks(fleet.VoterMark{Node: a}, fleet.VoterMark{Node: a}),
+		"too many voters":      w.marks(tooMany...),
 	} {
 		if a := w.apply(bad); a.Err == nil {
 			t.Errorf("%s: accepted", name)
@@ -81,21 +78,23 @@ func TestFeatures(t *testing.T) {
 	if got := w.fsm.Store().Features(); got != entry.BaseLevel {
 		t.Errorf("a new fleet has feature level %d, want %d", got, entry.BaseLevel)
 	}
+
 	w.refused(&entry.Features{Stamp: w.now, Level: entry.BaseLevel}, fleet.Invalid)
 	w.must(&entry.Features{Stamp: w.now, Level: entry.MaxLevel})
 	w.refused(&entry.Features{Stamp: w.now, Level: entry.MaxLevel}, fleet.Conflict)
 	if got := w.fsm.Store().Features(); got != entry.MaxLevel {
 		t.Errorf("feature level %d, want %d", got, entry.MaxLevel)
 	}
+
 	b, err := entry.Encode(&entry.Features{Stamp: w.now, Level: entry.MaxLevel + 1})
 	testcheck.NoError(t, err)
 	if _, err := entry.Decode(b); err == nil {
-		t.Error("a feature level of a later release is read")
+		t.Error("the feature level of a later release was decoded, want an error")
 	}
 
 	// An older snapshot cannot lower the level.
 	old := newWorld(t)
-	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, old.fsm)))); err == nil {
+	if err := restoreInto(w.fsm, snapshotOf(t, old.fsm)); err == nil {
 		t.Error("a snapshot with a lower feature level was taken")
 	}
 }
@@ -113,10 +112,13 @@ func TestHashAt(t *testing.T) {
 			}
 		}
 	}
+
 	at, changed := w.fsm.Marked()
 	if _, known := w.fsm.HashAt(0); known || at != 0 {
 		t.Error("a state has a hash before the first mark")
 	}
+
+	// The first mark wakes those who wait for one.
 	woken := make(chan uint64)
 	go func() {
 		<-changed
@@ -125,8 +127,10 @@ func TestHashAt(t *testing.T) {
 	}()
 	w.must(w.marks(fleet.VoterMark{Node: nodeID(1), Term: 1, Index: 3}))
 	if at = <-woken; at != w.fsm.Applied() {
-		t.Errorf("who waits for entry %d finds that at %d", w.fsm.Applied(), at)
+		t.Errorf("a waiter found the mark at entry %d, want %d", at, w.fsm.Applied())
 	}
+
+	// Both replicas still know the hash at the mark after a later entry.
 	want := w.fsm.Hash()
 	w.must(w.rename(1, "later"))
 	feed(other)
@@ -138,6 +142,8 @@ func TestHashAt(t *testing.T) {
 			t.Errorf("%s has a hash at an entry that is no mark", name)
 		}
 	}
+
+	// The other replica is modified outside the log, which the next mark reveals.
 	txn := other.Store().Write()
 	row := *txn.Node(nodeID(2))
 	row.Name = "forged"
@@ -148,11 +154,12 @@ func TestHashAt(t *testing.T) {
 	at, _ = w.fsm.Marked()
 	mine, _ := w.fsm.HashAt(at)
 	if got, known := other.HashAt(at); !known || got == mine {
-		t.Error("a state that was changed beside the log has the same hash")
+		t.Errorf("the modified replica has the hash %s (known: %v), want a known one that differs from %s", got, known, mine)
 	}
+
 	f, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
 	if _, known := f.HashAt(at); known {
-		t.Error("a restored replica says what its state was at an entry it did not apply")
+		t.Error("a restored replica knows its hash at an entry that it did not apply")
 	}
 }

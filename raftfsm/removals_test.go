@@ -2,7 +2,6 @@ package raftfsm
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -39,21 +38,25 @@ func TestRemoveNode(t *testing.T) {
 	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 3), State: fleet.Success, Started: w.now, Ended: w.now}))
 	w.now += second
 	watch := w.fsm.Store().WatchRemovals()
+
 	r := w.must(w.remove(1)).(*fleet.Removal)
-	if r.Node.ID != nodeID(1) || r.Operator != "ada" || r.At != w.now || r.Index != w.index || r.Node.Key != key('A', 1).Public() {
-		t.Errorf("removal %+v", r)
-	}
-	select {
-	case <-watch:
-	default:
-		t.Error("the watch did not fire")
-	}
+	wantSame(t, "removed host", r.Node.ID, nodeID(1))
+	wantSame(t, "its key", r.Node.Key, key('A', 1).Public())
+	wantSame(t, "operator of the removal", r.Operator, "ada")
+	wantSame(t, "time of the removal", r.At, w.now)
+	wantSame(t, "index of the removal", r.Index, w.index)
+	wantSame(t, "the watch on removals fired", hasFired(watch), true)
+
+	// Host 1 had not started the command, host 2 was running it, and host 3 had finished.
 	w.must(w.remove(2))
 	w.must(w.remove(3))
 	for n, want := range map[int]fleet.InvocationState{1: fleet.Undeliverable, 2: fleet.Interrupted, 3: fleet.Success} {
 		row := w.fsm.Store().Invocation(w.command(1).ID, w.targetIndex(1, n))
-		if row.State != want || row.Decided == 0 || want != fleet.Success && !strings.Contains(row.Reason, "removed from the fleet") {
+		if row.State != want || row.Decided == 0 {
 			t.Errorf("host %d: %+v; want %s", n, row, want)
+		}
+		if want != fleet.Success && !strings.Contains(row.Reason, "removed from the fleet") {
+			t.Errorf("host %d has the reason %q, want its removal", n, row.Reason)
 		}
 		if w.fsm.Store().Node(nodeID(n)) != nil || w.fsm.Store().NodeByKey(key('A', n).Public()) != nil {
 			t.Errorf("host %d still has a row", n)
@@ -64,26 +67,26 @@ func TestRemoveNode(t *testing.T) {
 	}
 
 	// No request can bring the host back.
-	if err := w.refused(w.join(1000, 1), fleet.Denied); !strings.Contains(fmt.Sprint(err), "was removed from the fleet by ada at 2026-01-01T00:00:01Z") {
-		t.Errorf("join: %v", err)
-	}
+	wantErrorText(t, w.refused(w.join(1000, 1), fleet.Denied), "was removed from the fleet by ada at 2026-01-01T00:00:01Z")
 	w.refused(&entry.Address{Stamp: w.now, Request: addressOf(t, 1, w.now)}, fleet.NotFound)
 	w.refused(w.remove(1), fleet.NotFound)
 	w.refused(w.remove(9), fleet.NotFound)
-	w.refused(&entry.AddTags{Authority: w.authority("AddTagsToResource", "", entry.AddTagsToResourceV1{
-		ResourceType: "ManagedInstance", ResourceId: string(nodeID(1)), Tags: []entry.Tag{{Key: "a", Value: "b"}},
-	})}, fleet.NotFound)
-	w.refused(w.send(2, func(req *entry.SendCommandV1) { req.Targets, req.InstanceIds = nil, []string{string(nodeID(1))} }), fleet.NotFound)
+	w.refused(w.label(1, "a=b"), fleet.NotFound)
+	w.refused(w.sendTo(2, 1), fleet.NotFound)
 	if c := w.must(w.send(3, nil)).(*fleet.Command); len(c.Targets) != 1 || c.Targets[0] != firstNode {
 		t.Errorf("targets %v; want the first host alone", c.Targets)
 	}
+
 	// The last open row was that of host 0.
 	w.must(w.results(w.command(1), fleet.Invocation{Index: w.targetIndex(1, 0), State: fleet.Success, Started: w.now, Ended: w.now}))
-	if c := w.command(1); c.Open() || c.Counts[fleet.Undeliverable] != 1 || c.Counts[fleet.Interrupted] != 1 || c.Counts[fleet.Success] != 2 {
-		t.Errorf("command %+v", c)
-	}
-	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() || f.Store().Removal(nodeID(1)) == nil {
-		t.Errorf("restore: %v", err)
+	c := w.command(1)
+	wantSame(t, "the command is open", c.Open(), false)
+	wantSame(t, "undeliverable targets", c.Counts[fleet.Undeliverable], 1)
+	wantSame(t, "interrupted targets", c.Counts[fleet.Interrupted], 1)
+	wantSame(t, "successful targets", c.Counts[fleet.Success], 2)
+
+	if mustRoundTrip(t, w.fsm).Store().Removal(nodeID(1)) == nil {
+		t.Error("the restored state lacks the removal")
 	}
 }
 
@@ -94,7 +97,7 @@ func TestARemovalEndsACommand(t *testing.T) {
 	w.must(w.send(1, func(req *entry.SendCommandV1) { req.Targets, req.InstanceIds = nil, []string{string(nodeID(1))} }))
 	w.must(w.remove(1))
 	if c := w.command(1); c.Open() || c.Index != w.index {
-		t.Errorf("command %+v", c)
+		t.Errorf("got %+v, want a command that ended at entry %d", c, w.index)
 	}
 }
 
@@ -102,16 +105,15 @@ func TestARemovalEndsACommand(t *testing.T) {
 func TestVotersAreNotRemoved(t *testing.T) {
 	w := newWorld(t)
 	w.hosts(4)
-	if err := w.refused(w.remove(0), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "is a voter: it cannot leave") {
-		t.Errorf("remove: %v", err)
-	}
+	wantErrorText(t, w.refused(w.remove(0), fleet.Conflict), "is a voter: it cannot leave")
+
 	w.must(&entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 2, 0, 3)})
 	w.refused(w.remove(2), fleet.Conflict)
 	w.must(w.remove(3))
+
+	// Nor can a removed host become a voter.
 	late := &entry.Trust{Stamp: w.now, Trust: trustJSON(t, rootKey, 3, 0, 5)}
-	if err := w.refused(late, fleet.Conflict); !strings.Contains(fmt.Sprint(err), "lists a voter that is no longer in the fleet") {
-		t.Errorf("trust: %v", err)
-	}
+	wantErrorText(t, w.refused(late, fleet.Conflict), "lists a voter that is no longer in the fleet")
 }
 
 // A leader or host must not be able to remove a node without an operator's request.
@@ -133,9 +135,11 @@ func TestForgedRemoval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.hosts(3)
+
 			e := w.remove(1)
 			c.forge(w, e)
 			w.refused(e, c.kind)
+
 			if len(w.fsm.Store().Removals()) != 0 {
 				t.Error("a host was removed")
 			}

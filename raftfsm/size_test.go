@@ -9,6 +9,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// From SizeLevel on, a full fleet takes no new host, except as a replacement.
 func TestFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	w := newWorld(t)

@@ -9,25 +9,31 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// A saved target is created, replaced as a whole, and deleted together with its signed request.
 func TestTargets(t *testing.T) {
 	w := newWorld(t)
 	made := w.must(w.target("web", nil)).(*fleet.SavedTarget)
-	if made.Name != "web" || made.NodeSet != "web[1-3]" || len(made.Selectors) != 1 || made.Operator != "ada" || made.Modified != w.now {
-		t.Errorf("made %+v", made)
-	}
+	wantSame(t, "Name", made.Name, "web")
+	wantSame(t, "NodeSet", made.NodeSet, "web[1-3]")
+	wantSame(t, "selectors", len(made.Selectors), 1)
+	wantSame(t, "Operator", made.Operator, "ada")
+	wantSame(t, "Modified", made.Modified, w.now)
+
 	w.now += second
 	again := w.must(w.target("web", func(r *entry.PutTargetV1) { r.NodeSet, r.Targets = "web1", nil })).(*fleet.SavedTarget)
-	if s := w.fsm.Store(); again.NodeSet != "web1" || len(again.Selectors) != 0 || len(s.SavedTargets()) != 1 || s.SavedTarget("web") != again {
-		t.Errorf("replaced %+v", again)
-	}
+	wantSame(t, "replaced NodeSet", again.NodeSet, "web1")
+	wantSame(t, "replaced selectors", len(again.Selectors), 0)
+	wantSame(t, "saved targets", len(w.fsm.Store().SavedTargets()), 1)
+	wantSame(t, "stored target", w.fsm.Store().SavedTarget("web"), again)
+
 	w.refused(w.removeTarget("nothere"), fleet.NotFound)
 	w.must(w.removeTarget("web"))
 	w.refused(w.removeTarget("web"), fleet.NotFound)
-	if s := w.fsm.Store(); s.SavedTarget("web") != nil || s.Request(entry.KindPutTarget, "web") != nil {
-		t.Error("something is left of it")
-	}
+	wantSame(t, "deleted target", w.fsm.Store().SavedTarget("web"), nil)
+	wantSame(t, "its signed request", w.fsm.Store().Request(entry.KindPutTarget, "web"), nil)
 }
 
+// A leader cannot save or delete a target without an operator's current signature for exactly that request.
 func TestForgedTargets(t *testing.T) {
 	mallory := key('O', 1)
 	for name, c := range map[string]struct {
@@ -67,9 +73,11 @@ func TestForgedTargets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			kept := w.must(w.target("kept", nil))
+
 			w.refused(c.forge(w), c.kind)
+
 			if s := w.fsm.Store(); s.SavedTarget("web") != nil || s.SavedTarget("kept") != kept {
-				t.Error("it changed a target")
+				t.Errorf("got the targets web = %+v and kept = %+v, want only %+v", s.SavedTarget("web"), s.SavedTarget("kept"), kept)
 			}
 		})
 	}
