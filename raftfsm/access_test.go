@@ -21,7 +21,8 @@ const (
 )
 
 var hostOperations = []string{
-	"SendCommand", "CancelCommand", policy.AddTags, policy.RemoveTags, "RenameNode", "DeregisterManagedInstance", "CreateActivation", "DeleteActivation",
+	"SendCommand", "CancelCommand", policy.AddTags, policy.RemoveTags, "RenameNode",
+	"DeregisterManagedInstance", "CreateActivation", "DeleteActivation",
 }
 
 // teams is a fleet at level 5 in which wes holds the role web and dee the role db.
@@ -211,6 +212,7 @@ func TestLabelRequestsAreBounded(t *testing.T) {
 	}
 }
 
+// An activation enrolls only hosts that its creator may manage, which is checked again at every join.
 func TestRoleLimitsActivations(t *testing.T) {
 	w := teams(t)
 	w.must(w.role("prod", rule("env=prod", "SendCommand")))
@@ -221,6 +223,7 @@ func TestRoleLimitsActivations(t *testing.T) {
 	w.must(w.join(10, 10))
 	w.deny("dee", w.deactivate(10), "only on hosts with role=db")
 
+	// Host 11 asks for the name host12.
 	w.must(w.rename(dbHost, "host12"))
 	w.reject(w.join(10, 11), "a host outside their roles has that name")
 
@@ -232,6 +235,7 @@ func TestRoleLimitsActivations(t *testing.T) {
 	w.must(w.join(10, 12))
 	w.allow("wes", w.deactivate(10))
 
+	// A lease's activation stops working when the lease is revoked or expires.
 	for i, end := range []func(){func() { w.must(w.revoke("ci#0")) }, func() { w.now += 60 * second }} {
 		who := fmt.Sprint("ci#", i)
 		w.allow("wes", w.lease(who, 60, "web"))
@@ -303,7 +307,8 @@ func helpDesk(tb testing.TB) (*world, func(p parameters, uses ...entry.UseV1) *e
 	w.grant("hal", r)
 	return w, func(p parameters, uses ...entry.UseV1) *entry.SendCommand {
 		return w.runOn(webHost, "restart", "v1", p, func(r *entry.SendCommandV1) {
-			r.DocumentVersion, r.Uses = "1", append(uses, entry.UseV1{Type: "Document", Name: "restart", Selector: "1", Version: 1, SHA256: digest("v1")})
+			restart := entry.UseV1{Type: "Document", Name: "restart", Selector: "1", Version: 1, SHA256: digest("v1")}
+			r.DocumentVersion, r.Uses = "1", append(uses, restart)
 		})
 	}
 }
@@ -316,6 +321,7 @@ func nginx(name string, values ...string) parameters {
 	return parameters{"unit": {"nginx"}, name: values}
 }
 
+// A role that allows one document also limits its parameters, nested documents, stored values and version.
 func TestRoleLimitsDocuments(t *testing.T) {
 	w, restart := helpDesk(t)
 	w.allow("hal", restart(nginx("note", "any text")))

@@ -102,12 +102,15 @@ func TestTunnelsAreNotWidened(t *testing.T) {
 	w.checkFormats(t)
 }
 
+// A service account's lease needs ActAs from whoever creates or renews it. It depends on the account,
+// not on its creator.
 func TestLeaseOfAServiceAccount(t *testing.T) {
 	w := teams(t)
 	w.must(w.role("delegate", fleet.AccessRule{Operations: []string{policy.ActAs}}))
 	w.must(w.putOperator("bot", entry.PutOperatorV1{Service: true, Roles: []string{"web"}}))
 	w.deny("wes", w.serviceLease("ci", 60, "web"), "ActAs")
 	w.deny("ada", w.serviceLease("ci", 60, "db"), `"bot" may not grant`)
+
 	w.must(w.setRoles("wes", "web", "delegate"))
 	w.must(w.setRoles("dee", "db", "delegate"))
 	w.must(w.holder("wil", "web", "delegate"))
@@ -121,8 +124,9 @@ func TestLeaseOfAServiceAccount(t *testing.T) {
 	w.allow("wil", w.serviceLease("ci", 600, "web"))
 	w.wait(time.Minute)
 	w.allow("ci", w.sendTo(2, webHost))
-	if _, k := principal("ci"); w.fsm.Store().Lease(k.Public().ID()).Creator != "wes" {
-		t.Error("the renewal changed the creator")
+	_, k := principal("ci")
+	if got := w.fsm.Store().Lease(k.Public().ID()).Creator; got != "wes" {
+		t.Errorf("after the renewal the creator is %s, want wes", got)
 	}
 	w.checkFormats(t)
 

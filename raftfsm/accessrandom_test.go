@@ -261,6 +261,7 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 	accepted := map[entry.Kind]int{} // stored requests of role holders and leases
 	runs, ofLogins := map[fleet.ExecutionStatus]int{}, map[string]int{}
 	seeds := testcheck.Size(1, *accessSeeds)
+
 	for seed := range seeds {
 		l := &accessLog{world: newWorld(t), Rand: rand.New(rand.NewPCG(seed, 2)), hosts: 5, activations: 1, operators: []string{"op0"}}
 		l.quick = true
@@ -269,6 +270,8 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 		for host := 1; host < l.hosts; host++ {
 			l.must(l.join(1, host))
 		}
+
+		// The feature level rises at a random step, which enables roles.
 		raise := l.IntN(40)
 		for i := range 300 {
 			if i == raise {
@@ -278,6 +281,8 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 				l.apply(l.holder("op0", "a", "b"))
 			}
 			l.next()
+
+			// Now and then, restore into an empty replica, an arbitrary older one and a recent one.
 			if l.IntN(75) > 0 && i < 299 {
 				continue
 			}
@@ -294,10 +299,12 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 				}
 			}
 		}
+
 		if l.replicaAt(len(l.log)).Hash() != l.fsm.Hash() {
 			t.Fatalf("seed %d: a replica that never restored has a different state", seed)
 		}
 		checkEnvelope(t, l.fsm, EnvelopeLevel)
+
 		for _, row := range l.fsm.Store().Requests() {
 			if row.Proof == nil {
 				continue
@@ -311,15 +318,17 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 			}
 		}
 	}
+
+	// Together, the logs must have covered the cases that are hard to verify.
 	t.Log("stored requests of role holders:", accepted, "of logins:", ofLogins, "executions:", runs)
 	if testing.Short() {
 		return // a single log does not cover every case
 	}
 	if len(ofLogins) < 2 {
-		t.Error("the snapshots lack requests of OIDC or LDAP logins")
+		t.Errorf("got requests of logins from %v, want both OIDC and LDAP", ofLogins)
 	}
 	if runs[fleet.ExecutionFailed] == 0 || runs[fleet.ExecutionInProgress] == 0 || runs[fleet.ExecutionCancelled] == 0 {
-		t.Error("the snapshots lack failed, running or cancelled executions")
+		t.Errorf("got the executions %v, want failed, running and cancelled ones", runs)
 	}
 	for _, kind := range []entry.Kind{entry.KindSendCommand, entry.KindAddTags, entry.KindCreateActivation, entry.KindSignal} {
 		if accepted[kind] == 0 {

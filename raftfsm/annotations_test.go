@@ -28,12 +28,16 @@ func TestEmptyAnnotationsNeedTheLevel(t *testing.T) {
 	}
 }
 
+// Annotations belong to a definition, not to a version. They are bounded, keep only the requests that
+// still prove something, and are dropped when the definition is removed.
 func TestAnnotations(t *testing.T) {
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel - 1})
 	w.must(w.define("one", item("a", 0, "one")))
 	w.refused(w.annotate(1, map[string]string{"k": "v"}), fleet.Unavailable)
 	w.level()
+
+	// check compares the newest version, the number of stored requests and the annotations, and restores a snapshot.
 	check := func(version uint32, requests int, want ...string) {
 		t.Helper()
 		d := w.fsm.Store().Definition("Document", "a")
@@ -47,6 +51,7 @@ func TestAnnotations(t *testing.T) {
 		_, err := restore(snapshotOf(t, w.fsm))
 		testcheck.NoError(t, err)
 	}
+
 	w.must(w.annotate(1, map[string]string{"b": "1", "a": ""}))
 	check(1, 2, "a=", "b=1")
 	w.must(w.define("two", item("a", 1, "two")))
@@ -71,21 +76,23 @@ func TestAnnotations(t *testing.T) {
 	check(4, 1)
 }
 
+// A snapshot's annotations must match the signed requests that set them.
 func TestForgedAnnotations(t *testing.T) {
 	w := newWorld(t)
 	w.level()
 	w.must(w.define("one", item("a", 0, "one")))
 	w.must(w.annotate(1, map[string]string{"a": "1", "b": "2"}))
 	b := snapshotOf(t, w.fsm)
+
 	for name, change := range map[string]func(*fleet.Definition){
 		"another value":   func(d *fleet.Definition) { d.Annotations[0].Value = "2" },
 		"another key":     func(d *fleet.Definition) { d.Annotations[1].Key = "c" },
 		"another request": func(d *fleet.Definition) { d.Annotations[0].Index = d.Newest().Index },
 		"a key twice":     func(d *fleet.Definition) { d.Annotations[1] = d.Annotations[0] },
 	} {
-		forged := rewrite(t, b, edit(t, tableDefinitions, func(d *fleet.Definition) bool { change(d); return true }))
+		forged := rewrite(t, b, editRows(t, tableDefinitions, change))
 		if _, err := restore(forged); fleet.KindOf(err) != fleet.Corrupt {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want Corrupt", name, err)
 		}
 	}
 }

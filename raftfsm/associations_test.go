@@ -36,7 +36,10 @@ func newAssociation(tb testing.TB) *world {
 }
 
 func (w *world) association(name string) *entry.Define {
-	a := fleet.Association{Script: "true", Schedule: association.DefaultSchedule, Targets: []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{nodeID(3), nodeID(4)}}}}
+	a := fleet.Association{
+		Script: "true", Schedule: association.DefaultSchedule,
+		Targets: []fleet.WindowTarget{{InstanceIds: []fleet.NodeID{nodeID(3), nodeID(4)}}},
+	}
 	return w.defineAs(fleet.AssociationType, name, encodeJSON(w.tb, a), nil)
 }
 
@@ -47,7 +50,8 @@ func (w *world) removeAssociation() *entry.Define {
 func (w *world) pauseAssociation() *entry.Define {
 	n := w.fsm.Store().Newest(fleet.AssociationType, "s").N
 	i := entry.DefineItemV1{Name: "s", Expect: n, Labels: []entry.LabelMoveV1{{Label: fleet.PausedLabel, To: n}}}
-	return &entry.Define{Authority: w.authority(policy.DefineAssociation, "", entry.DefineV1{Items: []entry.DefineItemV1{i}}), Type: fleet.AssociationType}
+	request := entry.DefineV1{Items: []entry.DefineItemV1{i}}
+	return &entry.Define{Authority: w.authority(policy.DefineAssociation, "", request), Type: fleet.AssociationType}
 }
 
 func (w *world) rerun(name string) *entry.Signal {
@@ -70,7 +74,8 @@ func (w *world) succeed(id string) *entry.Derive {
 		for _, n := range []int{3, 4} {
 			if index, ok := state.TargetIndex(c, nodeID(n)); ok {
 				result := ticket.Result{Fleet: fleetID, Command: c.ID, Attempt: 1, Index: index, Node: nodeID(n), State: fleet.Success, Started: w.now}
-				w.must(w.results(c, fleet.Invocation{Index: index, State: fleet.Success, Started: w.now, Signature: key('A', n).Sign(identity.UseResult, result.Encode())}))
+				signature := key('A', n).Sign(identity.UseResult, result.Encode())
+				w.must(w.results(c, fleet.Invocation{Index: index, State: fleet.Success, Started: w.now, Signature: signature}))
 			}
 		}
 	}
@@ -97,6 +102,8 @@ func (w *world) wantActive(want uint32) {
 	}
 }
 
+// A rollout's records need a majority's signatures and are accepted once, in order. Only the last one
+// activates the revision.
 func TestOneLeaderCannotInventOrRepeatARollout(t *testing.T) {
 	w := newAssociation(t)
 	w.quick = false
@@ -104,16 +111,19 @@ func TestOneLeaderCannotInventOrRepeatARollout(t *testing.T) {
 	resigned := func(e *entry.Derive, change func(*fleet.Execution)) *entry.Derive {
 		return signedBy(altered(t, e, func(d *entry.Derived) { change(&d.Execution) }), 0, 1)
 	}
+
 	activated := altered(t, first, func(d *entry.Derived) { d.Execution.Activated = true })
 	w.refused(signedBy(first, 0), fleet.Unauthenticated)
 	w.refused(activated, fleet.Unauthenticated)
 	w.refused(signedBy(activated, 0), fleet.Unauthenticated)
 	w.reject(resigned(first, func(e *fleet.Execution) { e.ID = fleet.DerivedID("other") }), "no start request")
+
 	id := w.must(first).(*state.Execution).ID
 	w.reject(first, "cannot follow")
 	if w.dueRollout() != nil || w.derived(id, "") != nil {
 		t.Error("the voters sign another record while the canary is running")
 	}
+
 	next := w.succeed(id)
 	w.reject(resigned(next, func(e *fleet.Execution) { e.Revision = "other" }), "alters earlier records")
 	w.must(next)
@@ -125,6 +135,7 @@ func TestOneLeaderCannotInventOrRepeatARollout(t *testing.T) {
 		t.Error("the voters sign a second rollout of the same revision")
 	}
 
+	// After a second revision is active, the first cannot be activated again.
 	w.must(w.association("s"))
 	w.pass(w.beginRollout())
 	w.reject(first, "cannot follow")
@@ -156,7 +167,9 @@ func TestRolloutSignedBeforeAChangeIsRejected(t *testing.T) {
 				id = w.must(e).(*state.Execution).ID
 				e = w.succeed(id)
 			}
-			if w.must(change(w, id)); w.apply(e).Err == nil {
+
+			w.must(change(w, id))
+			if w.apply(e).Err == nil {
 				t.Errorf("%s: record %d was accepted", name, applied+1)
 			}
 			w.pass(id)
@@ -165,22 +178,28 @@ func TestRolloutSignedBeforeAChangeIsRejected(t *testing.T) {
 	}
 }
 
+// An association's owner, an operator with SignalExecution for its name and an administrator can rerun
+// and stop it. The permission to define windows does not cover associations.
 func TestAssociationPermissions(t *testing.T) {
 	w := teams(t)
-	w.grant("owner", rule("role=web", policy.SendCommand), fleet.AccessRule{Operations: []string{policy.DefineAssociation}, Prefixes: []string{"web-"}})
+	defineWeb := fleet.AccessRule{Operations: []string{policy.DefineAssociation}, Prefixes: []string{"web-"}}
+	w.grant("owner", rule("role=web", policy.SendCommand), defineWeb)
 	w.grant("editor", fleet.AccessRule{Operations: []string{policy.DefineAssociation}})
 	w.grant("windows", rule("role=web", policy.SendCommand), fleet.AccessRule{Operations: []string{policy.DefineWindow}})
 	w.grant("oncall", fleet.AccessRule{Operations: []string{policy.SignalExecution}, Prefixes: []string{"web-"}})
 	w.must(w.holder("vic", "viewer"))
+
 	w.deny("owner", w.association("s"), "may not")
 	w.deny("windows", w.association("web-ntp"), "may not")
 	w.allow("owner", w.association("web-ntp"))
 	w.must(w.association("s"))
+
 	for _, who := range []string{"vic", "wes", "editor", "windows"} {
 		w.deny(who, w.rerun("web-ntp"), "may not")
 	}
 	w.deny("oncall", w.rerun("s"), "may not")
 	w.reject(w.rerun("other"), "not found")
+
 	for _, who := range []string{"owner", "oncall", "ada"} {
 		id := w.allow(who, w.rerun("web-ntp")).(string)
 		w.reject(w.rerun("web-ntp"), "already being rolled out")
@@ -188,9 +207,10 @@ func TestAssociationPermissions(t *testing.T) {
 		w.deny("windows", w.stopRun(id), "not found")
 		w.allow(who, w.stopRun(id))
 		if e := w.complete(id); e.Status != fleet.ExecutionCancelled || len(e.Steps) > 0 {
-			t.Errorf("stopped by %s before it began: %+v", who, e.Execution)
+			t.Errorf("stopped by %s before it began: got %+v, want it cancelled without a step", who, e.Execution)
 		}
 	}
+
 	w.must(w.pauseAssociation())
 	w.reject(w.rerun("s"), "is paused")
 	w.must(w.lease("ci", 60, policy.Admin))
@@ -198,22 +218,31 @@ func TestAssociationPermissions(t *testing.T) {
 	w.mustRestore()
 }
 
+// A snapshot from any point in an association's life restores to the same state, and gives a host the same list.
 func TestAssociationsRestoreAtEveryEntry(t *testing.T) {
 	testcheck.Long(t)
 	w := newAssociation(t)
 	from := len(w.log)
+
+	// One rollout passes, and that of the next revision fails.
 	w.pass(w.beginRollout())
 	w.must(w.association("s"))
 	w.complete(w.beginRollout())
+
+	// The voters change during a rerun.
 	id := w.must(w.rerun("s")).(string)
 	w.must(w.derived(id, ""))
 	w.must(w.voters(0, 0, 3, 4))
 	w.must(w.derived(id, ""))
 	w.endSteps(id)
 	w.wantActive(1)
+
+	// The active revision outlasts a new epoch and the retention period.
 	w.must(w.voters(1, 0)) // as after a restore from a backup
 	w.wait(entry.KeptFor + time.Hour)
 	w.wantActive(1)
+
+	// The association is removed and created again during a rerun, which then activates nothing.
 	id = w.must(w.rerun("s")).(string)
 	w.must(w.derived(id, ""))
 	w.must(w.removeAssociation())
@@ -231,13 +260,18 @@ func TestAssociationsRestoreAtEveryEntry(t *testing.T) {
 		replay.applyBytes(b)
 		snapshot, list := snapshotOf(t, replay.fsm), ListOf(replay.fsm.Store().View, nodeID(3)).Encode()
 		for name, f := range map[string]*FSM{"an empty": New(fleetID), "a lagging": w.replicaAt(from), "the previous": following} {
-			if err := restoreInto(f, snapshot); err != nil || f.Hash() != replay.fsm.Hash() || !bytes.Equal(ListOf(f.Store().View, nodeID(3)).Encode(), list) {
-				t.Fatalf("entry %d: %s replica differs: %v", from+i+1, name, err)
+			err := restoreInto(f, snapshot)
+			if err != nil || f.Hash() != replay.fsm.Hash() {
+				t.Fatalf("entry %d: %s replica has the hash %s and the error %v, want %s", from+i+1, name, f.Hash(), err, replay.fsm.Hash())
+			}
+			if got := ListOf(f.Store().View, nodeID(3)).Encode(); !bytes.Equal(got, list) {
+				t.Fatalf("entry %d: %s replica gives host 3 the list %x, want %x", from+i+1, name, got, list)
 			}
 		}
 	}
 }
 
+// A snapshot cannot omit, alter or reorder the rollouts that decide which revision is active.
 func TestAlteredRolloutsAreRejected(t *testing.T) {
 	w := newAssociation(t)
 	ids := map[string]string{"earlier": w.pass(w.beginRollout())}
@@ -245,12 +279,15 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 	ids["failed"] = w.complete(w.must(w.rerun("s")).(string)).ID
 	ids["open"] = w.must(w.rerun("s")).(string)
 	w.must(w.derived(ids["open"], ""))
+
+	// forged restores the changed state into an up-to-date replica.
 	forged := func(change func(*step)) error {
 		forger := &world{tb: t, fsm: w.replicaAt(len(w.log)), index: w.index, now: w.now}
 		forger.tamper(change)
 		return restoreInto(w.replicaAt(len(w.log)), snapshotOf(t, forger.fsm))
 	}
 	testcheck.NoError(t, forged(func(*step) {}))
+
 	for _, name := range []string{"active", "failed", "open"} {
 		t.Run("without the "+name+" one", func(t *testing.T) {
 			testcheck.Error(t, forged(func(s *step) {
@@ -264,6 +301,7 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 			}), fleet.Corrupt, "would be lost")
 		})
 	}
+
 	with := func(name string, change func(*state.Execution)) error {
 		return forged(func(s *step) {
 			e := *s.Execution(ids[name])
@@ -285,7 +323,7 @@ func TestAlteredRolloutsAreRejected(t *testing.T) {
 	reordered, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
 	if got := reordered.Store().Rollouts("s"); got.Active.ID != ids["active"] || got.Last.ID != ids["failed"] {
-		t.Errorf("a snapshot reordered the rollouts: %s is active, and %s the last", got.Active.ID, got.Last.ID)
+		t.Errorf("got the active rollout %s and the last %s, want %s and %s", got.Active.ID, got.Last.ID, ids["active"], ids["failed"])
 	}
 }
 

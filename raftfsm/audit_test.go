@@ -82,20 +82,24 @@ func TestAuditGolden(t *testing.T) {
 	trail, audited := w.keepTrail(), map[entry.Kind]bool{}
 	w.must(&entry.Features{Stamp: w.now, Level: entry.AuditLevel})
 	audited[entry.KindFeatures] = len(trail.lines) > 0
+
 	for _, b := range full.log[1:] {
 		kind, before := entry.Kind(b[1]), len(trail.lines)
 		if kind == entry.KindFeatures || kind == entry.KindDerive || kind == entry.KindSeal || kind == entry.KindDelivered {
 			continue // the feature level is already set, and the other kinds depend on log indexes
 		}
 		if a := w.applyBytes(b); a.Err != nil {
-			t.Fatalf("%s: %v", kind, a.Err)
+			t.Fatalf("%s: got %v, want it accepted", kind, a.Err)
 		}
 		written := len(trail.lines)
 		audited[kind] = audited[kind] || written > before
-		if w.applyBytes(b); len(trail.lines) > written {
+		w.applyBytes(b)
+		if len(trail.lines) > written {
 			t.Errorf("a repeated %s wrote %s", kind, trail.lines[written])
 		}
 	}
+
+	// The records of a run must be derived in this replica.
 	w.now, w.nonce = full.now+second, full.nonce
 	w.must(w.window("manual", nil))
 	id := w.must(w.startRun("manual")).(string)
@@ -106,9 +110,11 @@ func TestAuditGolden(t *testing.T) {
 
 	for kind := range handlers {
 		if _, exempt := unauditedKinds[kind]; audited[kind] == exempt {
-			t.Errorf("%s: wrote a line: %v; listed in unauditedKinds: %v", kind, audited[kind], exempt)
+			t.Errorf("%s: wrote a line: %v; listed in unauditedKinds: %v; want exactly one of the two", kind, audited[kind], exempt)
 		}
 	}
+
+	// The lines form a hash chain, which ends at the head in the state.
 	var prev fleet.Digest
 	text := append(bytes.Join(trail.lines, []byte("\n")), '\n')
 	lines := trail.lines
@@ -119,7 +125,7 @@ func TestAuditGolden(t *testing.T) {
 		prev = fleet.Sum(lines[i])
 	}
 	if head := w.fsm.Store().Audit(); head.Hash != prev || head.Seq != uint64(len(lines)) {
-		t.Errorf("the state's trail ends at %d, %s", head.Seq, head.Hash)
+		t.Errorf("the state's trail ends at line %d, %s; want %d, %s", head.Seq, head.Hash, len(lines), prev)
 	}
 	testcheck.Golden(t, "audit.jsonl", text)
 }
@@ -132,6 +138,7 @@ func TestRejectionsAndDryRunsWriteNoLine(t *testing.T) {
 	trail.want(t)
 }
 
+// Each result and the end of a command are written once, whatever is repeated or archived later.
 func TestCommandEndsOnceInTheTrail(t *testing.T) {
 	w, trail := auditedWorld(t)
 	w.must(w.send(1, nil))
@@ -139,30 +146,35 @@ func TestCommandEndsOnceInTheTrail(t *testing.T) {
 	w.must(failed)
 	w.must(failed)
 	trail.want(t, "SendCommand Success", "HostResult Failed")
+
 	w.end(1)
 	got := trail.want(t, "HostResult Success", "EndCommand Failed")
 	if len(got[0].Hosts) != 2 || len(got[1].Hosts) != 1 || got[1].Hosts[0].ID != w.command(1).Targets[1] {
-		t.Errorf("succeeded on %v, failed on %v", got[0].Hosts, got[1].Hosts)
+		t.Errorf("succeeded on %v and failed on %v, want two hosts and target 1", got[0].Hosts, got[1].Hosts)
 	}
+
 	w.now += int64(entry.SealedAfter)
 	w.must(&entry.Expire{Stamp: w.now, Command: w.command(1).ID, Attempt: 1})
 	w.must(w.seal(1))
 	w.must(failed)
 	w.now += int64(entry.KeptFor)
 	if n := w.must(&entry.Retire{Stamp: w.now}); n != 1 {
-		t.Errorf("%v commands were retired", n)
+		t.Errorf("%v commands were retired, want 1", n)
 	}
 	trail.want(t)
 }
 
+// When more hosts than fit in one shard time out at once, the trail names each of them exactly once.
 func TestEveryHostHasAResultLine(t *testing.T) {
 	w := newWorld(t)
 	w.quick = true
 	w.level()
 	w.hosts(300)
 	trail, seen := w.keepTrail(), map[fleet.NodeID]int{}
+
 	w.must(w.send(1, nil))
 	w.must(&entry.Expire{Stamp: w.now + 1000*second, Command: w.command(1).ID, Attempt: 1})
+
 	results := 0
 	for _, r := range trail.take(t) {
 		for _, h := range r.Hosts {
@@ -177,19 +189,22 @@ func TestEveryHostHasAResultLine(t *testing.T) {
 	}
 }
 
+// Only the built-in session document is recorded as a session, with its account and host.
 func TestSessionLines(t *testing.T) {
 	w, trail := auditedWorld(t)
 	c := w.must(w.session(1, "deploy", builtInContent(entry.SessionDocument))).(*fleet.Command)
 	w.must(w.results(c, fleet.Invocation{State: fleet.Failed, Code: 1, Reason: "denied by the login policy"}))
 	for _, r := range trail.want(t, "StartSession Success", "EndSession Failed") {
 		if r.Kind != fleet.AuditSession || r.Detail["RunAs"] != "deploy" || r.Hosts[0].Name != "host2" {
-			t.Errorf("got %+v", r)
+			t.Errorf("got %+v, want a session as deploy on host2", r)
 		}
 	}
+
 	w.must(w.session(1, "deploy", document)) // any content can have that name
 	trail.want(t, "SendCommand Success")
 }
 
+// The trail names the parameters and documents that a command uses, but never has their values.
 func TestStoredValuesStayOutOfTheTrail(t *testing.T) {
 	const value = "hunter2"
 	w, trail := auditedWorld(t)
@@ -201,16 +216,19 @@ func TestStoredValuesStayOutOfTheTrail(t *testing.T) {
 		policy.CarriedParameters: {"db\n" + value}, policy.CarriedDocuments: {"setup\n" + value}, "Baselines": {"prod:1\n*\n" + value},
 	}))
 	w.must(w.rollout(func(r *fleet.Window) { r.Tasks[0].Script = value }))
+
 	text := bytes.Join(trail.lines, nil)
 	if bytes.Contains(text, []byte(value)) || bytes.Contains(text, []byte(digest(value+entry.ParameterType))) {
 		t.Errorf("the trail reveals the value: %s", text)
 	}
+
 	r := trail.take(t)[4]
-	if r.Detail["Uses"] != "db,prod:1,setup" || r.Parameters["commands"] != "echo {{ssm:db}}" || r.Parameters["Password"] != "{{ssm-secure:db}}" {
-		t.Errorf("got %+v", r)
-	}
+	wantSame(t, "what the command uses", r.Detail["Uses"], "db,prod:1,setup")
+	wantSame(t, "its script", r.Parameters["commands"], "echo {{ssm:db}}")
+	wantSame(t, "its reference to a secret", r.Parameters["Password"], "{{ssm-secure:db}}")
 }
 
+// Runs of windows and associations write a line whenever they or their steps change status.
 func TestExecutionLines(t *testing.T) {
 	outcomes := func(trail *memoryTrail, typ string) (all []string) {
 		for _, r := range trail.take(t) {
@@ -220,13 +238,26 @@ func TestExecutionLines(t *testing.T) {
 		}
 		return all
 	}
+
 	for name, tc := range map[string]struct {
 		run  func(w *world)
 		want string
 	}{
-		"failed": {func(w *world) { w.complete(w.begin()) }, "Execution InProgress, ExecutionStep1 InProgress, ExecutionStep1 Failed, ExecutionStep2 InProgress, ExecutionStep2 Failed, Execution Failed"},
-		"missed": {func(w *world) { w.now += 2400 * second; w.begin() }, "Execution Missed"},
-		"frozen": {func(w *world) { w.now -= 10 * second; w.must(w.freeze(3600e9)); w.now += 10 * second; w.begin() }, "Execution Skipped"},
+		"failed": {
+			func(w *world) { w.complete(w.begin()) },
+			"Execution InProgress, ExecutionStep1 InProgress, ExecutionStep1 Failed, " +
+				"ExecutionStep2 InProgress, ExecutionStep2 Failed, Execution Failed",
+		},
+		"missed": {func(w *world) {
+			w.now += 2400 * second
+			w.begin()
+		}, "Execution Missed"},
+		"frozen": {func(w *world) {
+			w.now -= 10 * second // before the window is due
+			w.must(w.freeze(3600e9))
+			w.now += 10 * second
+			w.begin()
+		}, "Execution Skipped"},
 	} {
 		w := dueWindow(t)
 		trail := w.keepTrail()
@@ -235,10 +266,13 @@ func TestExecutionLines(t *testing.T) {
 			t.Errorf("%s window: got %q, want %q", name, got, tc.want)
 		}
 	}
+
 	w := newAssociation(t)
 	trail := w.keepTrail()
 	w.pass(w.beginRollout())
-	if got, want := strings.Join(outcomes(trail, fleet.AssociationType), ", "), "Execution InProgress, ExecutionStep1 InProgress, ExecutionStep1 Success, ExecutionStep2 InProgress, ExecutionStep2 Success, Execution Success"; got != want {
+	const want = "Execution InProgress, ExecutionStep1 InProgress, ExecutionStep1 Success, " +
+		"ExecutionStep2 InProgress, ExecutionStep2 Success, Execution Success"
+	if got := strings.Join(outcomes(trail, fleet.AssociationType), ", "); got != want {
 		t.Errorf("association: got %q, want %q", got, want)
 	}
 }
@@ -260,6 +294,7 @@ func TestTrailIsDeterministic(t *testing.T) {
 				l.must(l.notes(0, denial(l.Int64N(3)), condition(oneOf(l, "a", "b"), oneOf(l, "", "x", "y"))))
 			}
 		}
+
 		f, replayed := New(fleetID), new(memoryTrail)
 		for i, b := range l.log {
 			if i%40 == 39 {
@@ -273,14 +308,17 @@ func TestTrailIsDeterministic(t *testing.T) {
 		if !slices.EqualFunc(trail.lines, replayed.lines, bytes.Equal) || f.Hash() != l.fsm.Hash() {
 			t.Fatalf("seed %d: the replica has a different trail", seed)
 		}
+
+		// Time never decreases, and every command that started has either ended once or is still open.
+		opens := map[string]int{"SendCommand": 1, fleet.ActionStartSession: 1, fleet.ActionEndCommand: -1, fleet.ActionEndSession: -1}
 		open, last := map[string]int{}, ""
 		for _, r := range trail.take(t) {
 			if r.Voter != "" {
 				continue
 			}
-			open[r.Target] += map[string]int{"SendCommand": 1, fleet.ActionStartSession: 1, fleet.ActionEndCommand: -1, fleet.ActionEndSession: -1}[r.Action]
+			open[r.Target] += opens[r.Action]
 			if r.Time < last {
-				t.Errorf("seed %d: the time of line %d decreases", seed, r.Seq)
+				t.Errorf("seed %d: line %d has the time %s, want at least %s", seed, r.Seq, r.Time, last)
 			}
 			last = r.Time
 		}
@@ -307,7 +345,7 @@ func TestChangesAreSorted(t *testing.T) {
 		got = append(got, c.After.N)
 	}
 	if !slices.Equal(got, []uint32{0, 1, 2}) {
-		t.Errorf("got shards %v", got)
+		t.Errorf("got the shards %v, want 0, 1 and 2", got)
 	}
 }
 

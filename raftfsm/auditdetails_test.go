@@ -46,7 +46,7 @@ func FuzzOrigin(f *testing.F) {
 	f.Fuzz(func(t *testing.T, host, path string) {
 		got := origin("https://" + host + "/" + path)
 		if rest := strings.TrimSuffix(strings.TrimPrefix(got, "https://"), "/…"); strings.ContainsAny(rest, "/?#@") {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want a host without a user, path or query", got)
 		}
 	})
 }

@@ -109,6 +109,8 @@ func TestChangeIsAuditedOnce(t *testing.T) {
 	}
 }
 
+// A change that is too large for one entry takes effect only with its last fragment, and only if no
+// other change came between.
 func TestChangeInFragments(t *testing.T) {
 	w := newWorld(t)
 	w.level()
@@ -140,6 +142,7 @@ func TestChangeInFragments(t *testing.T) {
 	}
 }
 
+// A snapshot carries the signed request of every part of a change, and each is verified.
 func TestChangeInSnapshots(t *testing.T) {
 	w := fullWorld(t)
 	w.level()

@@ -28,6 +28,7 @@ func (w *world) mixedChange(parts ...authority) *entry.Change {
 	return entry.NewChange(w.now, change)
 }
 
+// Label requests are parts of an atomic change. Each is authorized and audited as it would be alone.
 func TestChangeWithLabels(t *testing.T) {
 	const host, missingHost = 3, 99
 	w := newAssociation(t)
@@ -60,7 +61,7 @@ func TestChangeWithLabels(t *testing.T) {
 	// A replica accepts the new labels only with their proofs.
 	testcheck.NoError(t, behind.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))))
 	if labels := behind.Store().Node(nodeID(host)).Labels; labels["tier"] != "1" || labels["old"] != "" {
-		t.Errorf("the restored host has %v", labels)
+		t.Errorf("the restored host has the labels %v, want tier=1 and no old", labels)
 	}
 	checkEnvelope(t, w.fsm, entry.ChangeLevel-1)
 }

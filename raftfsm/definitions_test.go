@@ -60,6 +60,8 @@ func TestZeroDigestIsRejected(t *testing.T) {
 	w.refused(w.define("", empty), fleet.Invalid)
 }
 
+// A definition changes only from the version that the request expects. Versions are found by number or
+// label, and pruned together with their contents and requests.
 func TestDefine(t *testing.T) {
 	w := newWorld(t)
 	w.level()
@@ -67,6 +69,8 @@ func TestDefine(t *testing.T) {
 	w.refused(w.define("three", item("a", 0, "three")), fleet.Conflict)
 	w.refused(w.define("three three3", item("a", 1, "three"), item("c", 7, "three3")), fleet.Conflict) // neither item is applied
 	w.must(w.define("three", item("a", 1, "three")))
+
+	// A label moves only from the version that the request expects, and only to one that exists.
 	labelled := func(expect uint32, moves ...entry.LabelMoveV1) *entry.Define {
 		i := item("a", expect, "")
 		i.Labels = moves
@@ -75,6 +79,7 @@ func TestDefine(t *testing.T) {
 	w.must(labelled(2, entry.LabelMoveV1{Label: "default", To: 1}, entry.LabelMoveV1{Label: "prod", To: 2}))
 	w.refused(labelled(2, entry.LabelMoveV1{Label: "prod", To: 1}), fleet.Conflict) // the label is on version 2
 	w.refused(labelled(2, entry.LabelMoveV1{Label: "prod", From: 2, To: 9}), fleet.NotFound)
+
 	for selector, want := range map[string]uint32{"": 1, "$DEFAULT": 1, "$LATEST": 2, "prod": 2, "1": 1, "2": 2} {
 		if v, err := w.fsm.Store().FindVersion("Document", "a", selector); err != nil || v.N != want {
 			t.Errorf("a:%s is %+v, %v; want version %d", selector, v, err, want)
@@ -82,7 +87,7 @@ func TestDefine(t *testing.T) {
 	}
 	for _, selector := range []string{"3", "0", "none"} {
 		if v, err := w.fsm.Store().FindVersion("Document", "a", selector); fleet.KindOf(err) != fleet.NotFound {
-			t.Errorf("a:%s is %+v, %v", selector, v, err)
+			t.Errorf("a:%s is %+v, %v; want NotFound", selector, v, err)
 		}
 	}
 
@@ -92,15 +97,19 @@ func TestDefine(t *testing.T) {
 	}
 	a := w.fsm.Store().Definition("Document", "a")
 	if len(a.Versions) != entry.KeptVersions+2 || a.Versions[0].N != 1 || a.Versions[1].N != 2 || a.Version(3) == nil {
-		t.Errorf("%d versions are left, from %d on", len(a.Versions), a.Versions[0].N)
+		t.Errorf("%d versions are left, from %d on; want the newest %d and the labeled 1 and 2",
+			len(a.Versions), a.Versions[0].N, entry.KeptVersions)
 	}
 	w.must(labelled(a.Newest().N, entry.LabelMoveV1{Label: "prod", From: 2}))
 	w.must(w.define("last", item("a", a.Newest().N, "last")))
 	if a = w.fsm.Store().Definition("Document", "a"); a.Version(2) != nil || a.Version(3) != nil || a.Version(1) == nil {
 		t.Error("an unlabeled version was retained, or a labeled one was pruned")
 	}
-	if w.fsm.Store().DefinedContent(fleet.Sum([]byte("three"))) != nil || w.fsm.Store().DefinedContent(fleet.Sum([]byte("one"))) == nil {
-		t.Error("stored contents do not match their references")
+	if w.fsm.Store().DefinedContent(fleet.Sum([]byte("three"))) != nil {
+		t.Error("the content of the pruned version 2 is still stored")
+	}
+	if w.fsm.Store().DefinedContent(fleet.Sum([]byte("one"))) == nil {
+		t.Error("the content of the labeled version 1 is gone")
 	}
 
 	// A removal leaves a tombstone version, which is eventually pruned with everything that it references.
@@ -108,23 +117,27 @@ func TestDefine(t *testing.T) {
 		gone := item(name, expect, "")
 		gone.Remove = true
 		w.must(w.define("", gone))
-		w.refused(w.define("", func() entry.DefineItemV1 { i := gone; i.Expect++; return i }()), fleet.NotFound)
+		again := gone
+		again.Expect++
+		w.refused(w.define("", again), fleet.NotFound)
 	}
 	w.refused(w.define("new", item("c", 0, "new")), fleet.Conflict)
 	w.must(w.define("new", item("c", 2, "new")))
 	w.now += int64(entry.KeptRemoval) + second
 	w.must(w.define("new", item("/x/b", 2, "new"))) // the tombstone's version is still the expected one
 	w.must(w.define("new", item("a", 0, "new")))
+
+	// Three definitions are left, which share one content.
 	store := w.fsm.Store()
-	if n := len(store.AllDefinedContents()); n != 1 || len(store.DefineRequests()) != 3 || store.HasUnreferenced() {
-		t.Errorf("%d contents and %d requests are left; want 1 and 3", n, len(store.DefineRequests()))
-	}
-	bytes := len("new")
+	wantSame(t, "stored contents", len(store.AllDefinedContents()), 1)
+	wantSame(t, "stored requests", len(store.DefineRequests()), 3)
+	wantSame(t, "something is unreferenced", store.HasUnreferenced(), false)
+	size := len("new")
 	for _, r := range store.DefineRequests() {
-		bytes += len(r.Request) + len(r.Proof)
+		size += len(r.Request) + len(r.Proof)
 	}
-	if got := store.DefinedBytes(); got <= bytes || got > bytes+1000 {
-		t.Errorf("definitions take %d bytes; contents and requests alone are %d", got, bytes)
+	if got := store.DefinedBytes(); got <= size || got > size+1000 {
+		t.Errorf("definitions take %d bytes; want a little more than the %d of their contents and requests", got, size)
 	}
 }
 
@@ -151,6 +164,7 @@ func TestForgedDefinitions(t *testing.T) {
 	w.must(w.appoint("bob", 2, "DefineParameter"))
 	w.must(w.define("one", item("a", 0, "one")))
 	first := w.define("two", item("a", 1, "two"))
+
 	for name, change := range map[string]func(e *entry.Define){
 		"another content":  func(e *entry.Define) { e.Contents = [][]byte{[]byte("evil")} },
 		"one content more": func(e *entry.Define) { e.Contents = append(e.Contents, []byte("evil")) },
@@ -159,16 +173,17 @@ func TestForgedDefinitions(t *testing.T) {
 		"another request": func(e *entry.Define) {
 			e.Request = encodeJSON(t, entry.DefineV1{Items: []entry.DefineItemV1{item("b", 0, "two")}})
 		},
-		"who may not do it": func(e *entry.Define) {
-			e.Authority = w.signs("bob", key('O', 2), "DefineDocument", "", entry.DefineV1{Items: []entry.DefineItemV1{item("a", 1, "two")}})
+		"an operator without the permission": func(e *entry.Define) {
+			request := entry.DefineV1{Items: []entry.DefineItemV1{item("a", 1, "two")}}
+			e.Authority = w.signs("bob", key('O', 2), "DefineDocument", "", request)
 		},
 		"a thief's key": func(e *entry.Define) { e.Proof = identity.SignProof(key('O', 9), w.proof("DefineDocument", e.Request)) },
-		"a key fleet: has": func(e *entry.Define) {
+		"a reserved attribute": func(e *entry.Define) {
 			i := item("a", 1, "two")
 			i.Attributes = map[string]string{"fleet:uses": "x"}
 			e.Authority = w.define("", i).Authority
 		},
-		"a name that climbs": func(e *entry.Define) { e.Authority = w.define("", item("/a/../b", 0, "two")).Authority },
+		"a name with ..": func(e *entry.Define) { e.Authority = w.define("", item("/a/../b", 0, "two")).Authority },
 	} {
 		forged := *first
 		change(&forged)
@@ -176,6 +191,7 @@ func TestForgedDefinitions(t *testing.T) {
 			t.Errorf("%s was accepted", name)
 		}
 	}
+
 	w.must(first)
 	hash := w.fsm.Hash()
 	w.must(first) // a retry creates no further version
@@ -192,6 +208,8 @@ func TestUses(t *testing.T) {
 		t.Error("a custom document ran before all voters supported custom documents")
 	}
 	w.must(w.send(2, func(r *entry.SendCommandV1) { r.DocumentName = "any-name" })) // accepted, as in the previous release
+
+	// A short delivery time and unusual account names also wait for the feature level.
 	soon := func(r *entry.SendCommandV1) { r.TimeoutSeconds, r.DeliverSeconds = 0, 5 }
 	as := func(user string) func(r *entry.SendCommandV1) {
 		return func(r *entry.SendCommandV1) { r.RunAs = user }
@@ -200,13 +218,14 @@ func TestUses(t *testing.T) {
 	w.refused(w.send(8, as("first.last")), fleet.Unavailable)
 	w.level()
 	if c := w.must(w.send(8, soon)).(*fleet.Command); c.DeliverySeconds != 5 || c.NotAfter != w.now+5*second {
-		t.Errorf("a command with 5 s to reach its hosts: %+v", c)
+		t.Errorf("got %+v, want 5 s to reach its hosts", c)
 	}
 	for i, user := range []string{"first.last", "Ada", "1001", "ada@example.org", `EXAMPLE\ada`, "jürgen"} {
 		if c := w.must(w.send(10+i, as(user))).(*fleet.Command); c.RunAs != user {
-			t.Errorf("a command of the user %q: %+v", user, c)
+			t.Errorf("the command runs as %q, want %q", c.RunAs, user)
 		}
 	}
+
 	w.must(w.define("one", item("hello", 0, "one")))
 	w.must(w.define("two", item("hello", 1, "two")))
 
@@ -254,9 +273,7 @@ func TestUses(t *testing.T) {
 			t.Errorf("command %d has the document %q; want %q", n, got, want)
 		}
 	}
-	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() {
-		t.Errorf("restored: %v", err)
-	}
+	mustRoundTrip(t, w.fsm)
 }
 
 // A compromised voter's snapshot must not contain unsigned definitions.
@@ -264,7 +281,7 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 	testcheck.Long(t)
 	w := fullWorld(t)
 	b := snapshotOf(t, w.fsm)
-	row := func(name string, change func(d *fleet.Definition)) func(string, []byte) [][]byte {
+	row := func(name string, change func(d *fleet.Definition)) rowChange {
 		return edit(t, tableDefinitions, func(d *fleet.Definition) bool {
 			if d.Name == name {
 				change(d)
@@ -272,7 +289,8 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 			return true
 		})
 	}
-	for name, change := range map[string]func(string, []byte) [][]byte{
+
+	for name, change := range map[string]rowChange{
 		"another content":      row("hello", func(d *fleet.Definition) { d.Newest().Content = d.Versions[0].Content }),
 		"another number":       row("hello", func(d *fleet.Definition) { d.Newest().N++ }),
 		"another name":         row("hello", func(d *fleet.Definition) { d.Name = "other" }),
@@ -294,7 +312,7 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 		}),
 	} {
 		if _, err := restore(rewrite(t, b, change)); fleet.KindOf(err) != fleet.Corrupt {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want Corrupt", name, err)
 		}
 	}
 
@@ -309,10 +327,9 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 	} {
 		later := fullWorld(t)
 		change(later)
-		if err := later.fsm.Restore(io.NopCloser(bytes.NewReader(b))); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%v; want %q", err, want)
-		}
+		wantErrorText(t, restoreInto(later.fsm, b), want)
 	}
+
 	// A snapshot cannot introduce a version that was signed but never committed.
 	late := fullWorld(t)
 	e := late.define("evil", item("evil", 0, "evil"))
@@ -321,31 +338,29 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 	forged := rewrite(t, snapshotOf(t, late.fsm), add(tableDefines, &state.DefineRequest{
 		Index: late.index, Stamp: e.Stamp, Request: e.Request, Proof: e.Proof,
 	}))
-	if err := late.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "never applied it") {
-		t.Errorf("uncommitted version: %v", err)
-	}
+	wantErrorText(t, restoreInto(late.fsm, forged), "never applied it")
 }
 
-// BenchmarkDefinitions measures a voter's cost for 10,000 parameters with 10 versions of 42
-// bytes. Apply stores all types alike, so it uses documents.
+// The removal of a label is a change that a snapshot cannot undo, and that older clients do not see.
 func TestUnpinnedDefinitions(t *testing.T) {
 	t.Parallel()
 	w, unpin := fullWorld(t), item("hello", 2, "")
 	w.level()
 	unpin.Labels = []entry.LabelMoveV1{{Label: "default", From: 1}}
 	w.must(w.define("", unpin))
-	forged := rewrite(t, snapshotOf(t, w.fsm), edit(t, tableDefinitions, func(d *fleet.Definition) bool { d.Unpinned = 0; return true }))
-	if err := w.fsm.Restore(io.NopCloser(bytes.NewReader(forged))); !strings.Contains(fmt.Sprint(err), "removal of the label default of Document hello would be lost") {
-		t.Errorf("a snapshot without the removal: %v", err)
-	}
+
+	forged := rewrite(t, snapshotOf(t, w.fsm), editRows(t, tableDefinitions, func(d *fleet.Definition) { d.Unpinned = 0 }))
+	wantErrorText(t, restoreInto(w.fsm, forged), "removal of the label default of Document hello would be lost")
 	if at := w.fsm.Store().Definition("Document", "hello").Unpinned; at == 0 || !ChangedSince(w.fsm.Store().View, "Document", at-1) {
 		t.Errorf("the removal at index %d is not a change", at)
 	}
 	if d := checkEnvelope(t, w.fsm, entry.RoleLevel).Store().Definition("Document", "hello"); d == nil || d.Unpinned != 0 {
-		t.Errorf("an older client gets %+v", d)
+		t.Errorf("an older client gets %+v, want the definition without Unpinned", d)
 	}
 }
 
+// BenchmarkDefinitions measures a voter's cost for 10,000 parameters with 10 versions of 42 bytes.
+// Apply stores all types alike, so it uses documents.
 func BenchmarkDefinitions(b *testing.B) {
 	const names, versions = 10_000, 10
 	w := newWorld(b)

@@ -54,10 +54,13 @@ func altered(tb testing.TB, e *entry.Derive, change func(*entry.Derived)) *entry
 	return &changed
 }
 
+// The first record of a run needs the signatures of a majority of the current voters, on exactly that
+// record and its command. Host 3 was a voter, and host 2 has taken its place.
 func TestOneLeaderCannotInventARun(t *testing.T) {
 	w := dueWindow(t, 0, 1, 3)
 	w.must(w.voters(0, 0, 1, 2))
 	e := w.derived("", "w")
+
 	resigned := func(change func(*entry.Derived)) *entry.Derive { return signedBy(altered(t, e, change), 0, 1) }
 	withCommand := func(c *entry.DerivedCommand) *entry.Derive {
 		return &entry.Derive{Stamp: e.Stamp, Record: e.Record, Signatures: e.Signatures, Command: c}
@@ -65,6 +68,7 @@ func TestOneLeaderCannotInventARun(t *testing.T) {
 	swapped, slower := *e.Command, *e.Command
 	swapped.Request = []byte(strings.Replace(string(swapped.Request), `"true"`, `"reboot"`, 1))
 	slower.ExecutionSeconds++
+
 	for name, forged := range map[string]*entry.Derive{
 		"no signature":           signedBy(e),
 		"one signature":          signedBy(e, 0),
@@ -84,12 +88,16 @@ func TestOneLeaderCannotInventARun(t *testing.T) {
 			t.Errorf("%s: got %v, want Unauthenticated", name, err)
 		}
 	}
+
+	// Even a majority cannot sign a run that is neither due nor requested, or one with a wrong time.
 	w.reject(resigned(func(d *entry.Derived) { d.Execution.ID = uuid(1) }), "no start request")
 	w.reject(resigned(func(d *entry.Derived) { d.Execution.Type = fleet.RolloutType }), "no start request")
 	w.reject(resigned(func(d *entry.Derived) { d.Stamp += 121 * second }), "was signed at")
+
 	w.must(signedBy(e, 1, 2))
 }
 
+// A record is accepted once, directly after its predecessor, and may only add to it.
 func TestOneLeaderCannotRepeatOrReorderSteps(t *testing.T) {
 	w := dueWindow(t, 0, 1, 2)
 	first := w.derived("", "w")
@@ -98,16 +106,20 @@ func TestOneLeaderCannotRepeatOrReorderSteps(t *testing.T) {
 	if w.derived(id, "") != nil || w.derived("", "w") != nil {
 		t.Error("the voters sign another step while the first is running")
 	}
+
 	w.endSteps(id)
 	next := w.derived(id, "")
 	w.refused(signedBy(next, 0), fleet.Unauthenticated)
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Sequence++ }), 0, 1), "cannot follow")
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.StartBy++ }), 0, 1), "alters earlier records")
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Steps = d.Execution.Steps[1:] }), 0, 1), "alters earlier records")
+	resigned := func(change func(*entry.Derived)) *entry.Derive { return signedBy(altered(t, next, change), 0, 1) }
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.Sequence++ }), "cannot follow")
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.StartBy++ }), "alters earlier records")
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.Steps = d.Execution.Steps[1:] }), "alters earlier records")
+
+	// A finished run takes no further record.
 	w.must(next)
 	w.complete(id)
 	w.reject(first, "cannot follow")
-	w.reject(signedBy(altered(t, next, func(d *entry.Derived) { d.Execution.Sequence = 4 }), 0, 1), "cannot follow")
+	w.reject(resigned(func(d *entry.Derived) { d.Execution.Sequence = 4 }), "cannot follow")
 
 	// The leader chooses the stamp of an entry, but cannot set fleet time back.
 	w.must(w.defineAs(fleet.WindowType, "w", nil, nil))
@@ -118,6 +130,8 @@ func TestOneLeaderCannotRepeatOrReorderSteps(t *testing.T) {
 	w.reject(first, "was signed at")
 }
 
+// The leader holds back a signed record while something that it depends on changes. Every such change
+// blocks the start of a run, and some also block a later step.
 func TestRecordSignedBeforeAChangeIsRejected(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(w *world, id string) entry.Body
@@ -145,10 +159,15 @@ func TestRecordSignedBeforeAChangeIsRejected(t *testing.T) {
 			w := dueWindow(t, 0, 1, 2)
 			running := &world{tb: t, fsm: New(fleetID), index: w.index, now: w.now, nonce: w.nonce, quick: true}
 			running.fsm.store.Store(w.fsm.Store().Snapshot())
+
+			// The change comes before the first record.
 			e := w.derived("", "w")
-			if w.must(tc.change(w, "")); w.apply(e).Err == nil {
-				t.Error("the run started")
+			w.must(tc.change(w, ""))
+			if w.apply(e).Err == nil {
+				t.Error("the run started, want its first record rejected")
 			}
+
+			// In a copy of the state, it comes before the second record.
 			id := running.begin()
 			running.endSteps(id)
 			e = running.derived(id, "")
@@ -178,22 +197,28 @@ func TestCommandCannotTakeADerivedID(t *testing.T) {
 	testcheck.Error(t, err, fleet.Corrupt, "reserved")
 }
 
+// A window's owner, an operator with SignalExecution for its name and an administrator can start and stop its runs.
 func TestRunStartAndStopPermissions(t *testing.T) {
 	w := teams(t)
-	w.grant("owner", rule("role=web", policy.SendCommand), fleet.AccessRule{Operations: []string{policy.DefineWindow}, Prefixes: []string{"web-"}})
+	defineWeb := fleet.AccessRule{Operations: []string{policy.DefineWindow}, Prefixes: []string{"web-"}}
+	w.grant("owner", rule("role=web", policy.SendCommand), defineWeb)
 	w.grant("editor", fleet.AccessRule{Operations: []string{policy.DefineWindow}})
 	w.grant("oncall", fleet.AccessRule{Operations: []string{policy.SignalExecution}, Prefixes: []string{"web-"}})
 	w.must(w.holder("vic", "viewer"))
+
 	w.deny("owner", w.window("db-patch", nil), "may not")
 	w.allow("owner", w.window("web-patch", nil))
 	w.must(w.window("db-patch", nil))
+
 	for _, who := range []string{"vic", "wes", "editor"} { // the editor lacks the owner's permissions
 		w.deny(who, w.startRun("web-patch"), "may not")
 	}
 	w.deny("oncall", w.startRun("db-patch"), "may not")
-	w.deny("oncall", w.signal(entry.SignalV1{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "web-patch", IgnoreFreeze: true}), "DefineFreeze")
+	despiteFreeze := entry.SignalV1{Action: fleet.SignalStart, Type: fleet.WindowType, Name: "web-patch", IgnoreFreeze: true}
+	w.deny("oncall", w.signal(despiteFreeze), "DefineFreeze")
 	w.deny("oncall", w.rollout(nil), "may not")
 	w.reject(w.startRun("other"), "not found")
+
 	for _, who := range []string{"owner", "oncall", "ada"} {
 		start := w.as(who, w.startRun("web-patch"))
 		id := w.must(start).(string)
@@ -201,14 +226,16 @@ func TestRunStartAndStopPermissions(t *testing.T) {
 			t.Errorf("a retry started %s, not %s", again, id)
 		}
 		w.reject(w.startRun("web-patch"), "already running")
+
 		w.deny("vic", w.stopRun(id), "may not stop")
 		w.deny("dee", w.stopRun(id), "not found")
 		w.allow(who, w.stopRun(id))
 		if e := w.complete(id); e.Status != fleet.ExecutionCancelled || len(e.Steps) > 0 {
-			t.Errorf("stopped by %s before it began: %+v", who, e.Execution)
+			t.Errorf("stopped by %s before it began: got %+v, want it cancelled without a step", who, e.Execution)
 		}
 	}
 
+	// A lease's rollout can be stopped by the lease's issuer, but not by a later lease of the same name.
 	w.allow("wes", w.lease("ci", 60, "web"))
 	w.deny("ci", w.window("web-ci", nil), "may not")
 	id := w.allow("ci", w.rollout(nil)).(string)
@@ -217,6 +244,7 @@ func TestRunStartAndStopPermissions(t *testing.T) {
 	w.deny("ci#2", w.stopRun(id), "not found")
 	w.allow("wes", w.stopRun(id))
 
+	// The number of open rollouts is limited.
 	for range entry.MaxOpenRollouts {
 		w.must(w.rollout(nil))
 	}
@@ -228,12 +256,15 @@ func (w *world) mustRestore(positions ...int) {
 	w.tb.Helper()
 	snapshot := snapshotOf(w.tb, w.fsm)
 	for _, n := range append(positions, 0) {
-		if f := w.replicaAt(n); restoreInto(f, snapshot) != nil || f.Hash() != w.fsm.Hash() {
-			w.tb.Errorf("the replica at entry %d differs: %v", n, restoreInto(f, snapshot))
+		f := w.replicaAt(n)
+		if err := restoreInto(f, snapshot); err != nil || f.Hash() != w.fsm.Hash() {
+			w.tb.Errorf("the replica at entry %d: got the hash %s and the error %v, want %s", n, f.Hash(), err, w.fsm.Hash())
 		}
 	}
 }
 
+// During a window's second run, the window, its owner or the voters that signed its records go away.
+// Snapshots must remain acceptable to replicas from before and during that run.
 func TestSnapshotsOutliveWindowsOwnersAndVoters(t *testing.T) {
 	for name, tc := range map[string]struct {
 		voters []int
@@ -254,15 +285,20 @@ func TestSnapshotsOutliveWindowsOwnersAndVoters(t *testing.T) {
 			w.now += 3600 * second
 			id := w.begin()
 			during := len(w.log)
+
 			w.must(tc.change(w))
 			w.mustRestore(before)
 			w.must(w.derived(id, ""))
 			w.mustRestore(during)
+
+			// The first run sent two commands, and the second only one.
 			if e := w.complete(id); e.Status != tc.want || len(w.fsm.Store().AllCommands()) != 3 {
 				t.Errorf("got %+v, want %s without the second task", e.Execution, tc.want)
 			}
+
 			w.endSteps(id)
-			if w.wait(entry.KeptFor + time.Second); len(w.fsm.Store().AllCommands()) > 0 {
+			w.wait(entry.KeptFor + time.Second)
+			if len(w.fsm.Store().AllCommands()) > 0 {
 				t.Error("commands were not retired")
 			}
 			w.mustRestore(before, during)
@@ -270,6 +306,7 @@ func TestSnapshotsOutliveWindowsOwnersAndVoters(t *testing.T) {
 	}
 }
 
+// A snapshot's executions and their commands must match what the voters signed, and cannot be rolled back.
 func TestAlteredExecutionsAreRejected(t *testing.T) {
 	w := dueWindow(t, 0, 1, 2)
 	w.quick = true
@@ -283,7 +320,7 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 	w.must(w.stopRun(id))
 	stopped := snapshotOf(t, w.fsm)
 
-	execution := func(change func(*state.Execution)) func(string, []byte) [][]byte {
+	execution := func(change func(*state.Execution)) rowChange {
 		return edit(t, tableExecutions, func(e *state.Execution) bool {
 			if e.Key == id {
 				change(e)
@@ -291,17 +328,17 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 			return true
 		})
 	}
-	command := func(change func(*fleet.Command)) func(string, []byte) [][]byte {
-		return edit(t, tableCommands, func(c *fleet.Command) bool { change(c); return true })
+	command := func(change func(*fleet.Command)) rowChange {
+		return editRows(t, tableCommands, change)
 	}
-	for name, change := range map[string]func(string, []byte) [][]byte{
+	for name, change := range map[string]rowChange{
 		"one signature":     execution(func(e *state.Execution) { e.Signatures = e.Signatures[:1] }),
 		"no record":         execution(func(e *state.Execution) { e.Record = nil }),
 		"another's record":  execution(func(e *state.Execution) { e.Record, e.Signatures = older.Record, older.Signatures }),
 		"an earlier record": execution(func(e *state.Execution) { e.Record, e.Signatures = first.Record, first.Signatures }),
 		"no execution":      edit(t, tableExecutions, func(*state.Execution) bool { return false }),
 		"no trust.json":     edit(t, tableSigning, func(*bytesRow) bool { return false }),
-		"a foreign root":    edit(t, tableSigning, func(r *bytesRow) bool { r.Bytes = trustJSON(t, key('R', 1), 2, 0, 3); return true }),
+		"a foreign root":    editRows(t, tableSigning, func(r *bytesRow) { r.Bytes = trustJSON(t, key('R', 1), 2, 0, 3) }),
 		"another account":   command(func(c *fleet.Command) { c.RunAs = "x" }),
 		"another owner":     command(func(c *fleet.Command) { c.Operator = "ada" }),
 		"a later deadline":  command(func(c *fleet.Command) { c.NotAfter++ }),
@@ -316,6 +353,8 @@ func TestAlteredExecutionsAreRejected(t *testing.T) {
 			t.Errorf("%s: got %v, want Corrupt", name, err)
 		}
 	}
+
+	// A stop cannot be left out or undone.
 	_, err := restore(rewrite(t, stopped, edit(t, tableRequests, func(r *state.Request) bool { return r.Kind != entry.KindSignal })))
 	testcheck.Error(t, err, fleet.Corrupt, "does not match the signed cancel requests")
 	testcheck.Error(t, restoreInto(w.fsm, running), fleet.Corrupt, "earlier state")
@@ -359,6 +398,7 @@ func TestRecordUnderFormerTrustIsOnlyHistory(t *testing.T) {
 	}
 }
 
+// A window keeps its newest KeptRuns runs with their commands, and always its last scheduled run.
 func TestRetentionOfExecutions(t *testing.T) {
 	testcheck.Long(t)
 	w := newWorld(t)
@@ -367,24 +407,31 @@ func TestRetentionOfExecutions(t *testing.T) {
 	w.must(w.window("w", nil))
 	w.must(w.sendTo(1, 0))
 	w.end(1)
+
 	var runs []*state.Execution
 	var lagging int
 	for range entry.KeptRuns + 5 {
 		w.wait(time.Hour)
-		if runs = append(runs, w.complete(w.begin())); len(runs) == 1 {
+		runs = append(runs, w.complete(w.begin()))
+		if len(runs) == 1 {
 			lagging = len(w.log)
 		}
 	}
+
+	// count checks the stored executions and their commands. Command 1 belongs to none of them.
 	count := func(executions, commands int) {
 		t.Helper()
 		store := w.fsm.Store()
 		derived := slices.DeleteFunc(store.Requests(), func(r *state.Request) bool { return r.Kind != entry.KindDerive })
 		if len(store.Executions()) != executions || len(derived) != commands || len(store.AllCommands()) != commands+1 {
-			t.Fatalf("%d executions, %d requests and %d commands, want %d, %d and one more", len(store.Executions()), len(derived), len(store.AllCommands()), executions, commands)
+			t.Fatalf("%d executions, %d requests and %d commands, want %d, %d and %d",
+				len(store.Executions()), len(derived), len(store.AllCommands()), executions, commands, commands+1)
 		}
 	}
 	w.wait(0)
 	count(entry.KeptRuns, entry.KeptRuns)
+
+	// Manual runs do not displace the last scheduled one.
 	last := runs[len(runs)-1]
 	for range entry.KeptRuns {
 		w.complete(w.must(w.startRun("w")).(string))

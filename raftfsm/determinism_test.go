@@ -103,10 +103,10 @@ func TestImpuritiesAreFound(t *testing.T) {
 		"a dot import":    `import . "strings"`,
 	} {
 		if faults := impurities(t, "x.go", []byte("package x; "+body)); len(faults) != 1 {
-			t.Errorf("%s: found %q", name, faults)
+			t.Errorf("%s: found %q, want one fault", name, faults)
 		}
 	}
 	if faults := impurities(t, "x.go", []byte(`package x; import "time"; var x = time.Unix(0, 1).UTC()`)); len(faults) != 0 {
-		t.Errorf("pure code: found %q", faults)
+		t.Errorf("pure code: found %q, want no fault", faults)
 	}
 }

@@ -66,18 +66,24 @@ func TestEnvelopeView(t *testing.T) {
 // must not reduce the view either.
 func TestEnvelopeWithLevelSixDefinitions(t *testing.T) {
 	t.Parallel()
-	w, types := fullWorld(t), []string{fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType, fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType}
+	w := fullWorld(t)
+	types := []string{
+		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType,
+	}
 	w.level()
 	w.must(w.holder("importer", "admin"))
 	for _, typ := range types {
 		w.must(w.defineAs(typ, "dec", []byte("opaque"), nil))
 		w.must(w.as("importer", w.defineAs(typ, "dec", []byte(typ), nil)))
 	}
+
 	for _, level := range []uint32{EnvelopeLevel, entry.RoleLevel} {
 		view := checkEnvelope(t, w.fsm, level).Store()
 		for _, typ := range types {
 			if included := view.Definition(typ, "dec") != nil; included != (level == entry.RoleLevel) || len(view.Nodes()) == 0 {
-				t.Errorf("level %d: the view has %d hosts, and includes the %s: %v", level, len(view.Nodes()), typ, included)
+				t.Errorf("level %d: the view has %d hosts, and includes the %s: %v; want hosts, and the definition only at RoleLevel",
+					level, len(view.Nodes()), typ, included)
 			}
 		}
 	}
@@ -138,6 +144,8 @@ func TestStoredEnvelope(t *testing.T) {
 // Released clients reject unknown fields in a view, which would stop their backups.
 func TestViewFields(t *testing.T) {
 	t.Parallel()
+
+	// walk adds a line with the encoded field names of a struct, and of every struct within it.
 	var lines []string
 	seen := map[reflect.Type]bool{}
 	var walk func(typ reflect.Type, encoding string)
@@ -149,6 +157,7 @@ func TestViewFields(t *testing.T) {
 			return
 		}
 		seen[typ] = true
+
 		line := typ.Name() + ":"
 		for field := range typ.Fields() {
 			if key, _, _ := strings.Cut(field.Tag.Get(encoding), ","); field.IsExported() && key != "-" {
@@ -161,20 +170,25 @@ func TestViewFields(t *testing.T) {
 		}
 		lines = append(lines, line+"\n")
 	}
+
+	// A view consists of rows, and of the signed requests in them.
 	view := &snapshot{store: checkEnvelope(t, fullWorld(t).fsm, entry.RoleLevel).Store()}
 	testcheck.NoError(t, view.emit(func(_ string, row any) error {
 		walk(reflect.TypeOf(row), "msgpack")
 		return nil
 	}))
 	for _, request := range []any{
-		entry.CreateActivationV1{}, entry.ScheduleBackupV1{}, entry.CancelCommandV1{}, entry.SendCommandV1{}, entry.DefineV1{}, entry.SignalV1{},
+		entry.CreateActivationV1{}, entry.ScheduleBackupV1{}, entry.CancelCommandV1{}, entry.SendCommandV1{},
+		entry.DefineV1{}, entry.SignalV1{},
 		entry.CreateLeaseV1{}, entry.RevokeLeaseV1{}, entry.RenameNodeV1{}, entry.AddTagsToResourceV1{}, entry.CreateOperatorV1{},
 		entry.PutOperatorV1{}, entry.DeleteOperatorV1{}, entry.DeregisterManagedInstanceV1{}, entry.PutTargetV1{},
 	} {
 		walk(reflect.TypeOf(request), "json")
 	}
+
 	slices.Sort(lines)
-	if testcheck.Golden(t, "viewfields.txt", []byte(strings.Join(lines, ""))); t.Failed() {
+	testcheck.Golden(t, "viewfields.txt", []byte(strings.Join(lines, "")))
+	if t.Failed() {
 		t.Log("make rowLevel leave out the rows that use a new field, then run this test with -update")
 	}
 }
@@ -193,7 +207,7 @@ func FuzzUnwrap(f *testing.F) {
 		if complete, err := view.Unwrap(); err == nil {
 			mustRoundTrip(t, complete)
 		} else if fleet.KindOf(err) != fleet.Corrupt {
-			t.Errorf("kind %s: %v", fleet.KindOf(err), err)
+			t.Errorf("got %v of kind %s, want Corrupt", err, fleet.KindOf(err))
 		}
 	})
 }

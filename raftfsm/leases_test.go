@@ -28,6 +28,7 @@ func (w *world) wait(d time.Duration) {
 	w.must(&entry.Retire{Stamp: w.now})
 }
 
+// A lease never has more permissions or time than its issuer, neither when it is issued nor later.
 func TestLeaseStaysWithinParent(t *testing.T) {
 	w := teams(t)
 	w.deny("wes", w.lease("ci", 60, "db"), "may not grant")
@@ -42,6 +43,7 @@ func TestLeaseStaysWithinParent(t *testing.T) {
 	w.allow("ci", w.sendTo(1, webHost))
 	w.deny("ci", w.sendTo(2, dbHost), "only on hosts with role=web")
 
+	// The lease follows the issuer's roles and expiry.
 	w.must(w.setRoles("wes", "db"))
 	w.wantLease("ci", fleet.LeaseSuspended)
 	w.deny("ci", w.sendTo(2, webHost), "is suspended")
@@ -51,6 +53,7 @@ func TestLeaseStaysWithinParent(t *testing.T) {
 	w.now += 30 * second
 	w.deny("ci", w.sendTo(3, webHost), "who issued lease ci, expired")
 
+	// A new operator with the issuer's name does not revive it.
 	w.must(w.dismiss("wes"))
 	w.must(w.holder("wes#2", "web"))
 	w.wantLease("ci", fleet.LeaseRevoked)
@@ -82,6 +85,8 @@ func TestLeaseCannotChangeAccess(t *testing.T) {
 	w.allow("other", w.revoke("other"))
 }
 
+// Only its issuer renews a lease, with the same key and before it expires. An expired or revoked key
+// is never accepted again, but the name becomes free.
 func TestLeaseRenewalAndRevocation(t *testing.T) {
 	w := teams(t)
 	w.allow("wes", w.lease("ci", 60, "web"))
@@ -89,6 +94,7 @@ func TestLeaseRenewalAndRevocation(t *testing.T) {
 	w.deny("wes", w.lease("ci#2", 60, "web"), "already exists")
 	w.reject(w.holder("ci#2", "viewer"), "is the name of a lease")
 	w.deny("wes", w.lease("dee#2", 60, "web"), "current or former operator")
+
 	w.allow("wes", w.lease("ci", 120, "web"))
 	w.now += 119 * second
 	w.allow("ci", w.sendTo(1))
@@ -111,6 +117,7 @@ func TestLeaseRenewalAndRevocation(t *testing.T) {
 	mustRoundTrip(t, w.fsm)
 }
 
+// An ended lease is deleted after KeptLease, unless a stored command needs it. Nothing of it remains in a snapshot.
 func TestLeasesArePruned(t *testing.T) {
 	w := teams(t)
 	w.wait(time.Hour)
@@ -121,6 +128,7 @@ func TestLeasesArePruned(t *testing.T) {
 	w.allow("sender", w.sendTo(1, webHost))
 	w.end(1)
 	w.must(w.revoke("revoked"))
+
 	w.wait(entry.KeptLease)
 	w.wantLease("revoked", fleet.LeaseRevoked)
 	w.wait(61 * time.Second)

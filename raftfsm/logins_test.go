@@ -35,7 +35,8 @@ func (w *world) loginRequest(who string, edit func(*entry.CreateLeaseV1), groups
 	r := entry.CreateLeaseV1{Roles: groups, Until: w.now/second + 3600}
 	r.Name, r.PublicKey = nameAndKey(who)
 	user, provider, _ := strings.Cut(r.Name, "@")
-	r.Login = &fleet.Login{Provider: provider, Issuer: map[string]string{"corp": testIssuer, "ad": "ldap:ad"}[provider], Subject: user, User: user, Groups: groups}
+	issuer := map[string]string{"corp": testIssuer, "ad": "ldap:ad"}[provider]
+	r.Login = &fleet.Login{Provider: provider, Issuer: issuer, Subject: user, User: user, Groups: groups}
 	if edit != nil {
 		edit(&r)
 	}
@@ -47,11 +48,14 @@ func (w *world) attested(r entry.CreateLeaseV1, voters ...int) *entry.Login {
 	t, request := w.fsm.Store().Trust(), encodeJSON(w.tb, r)
 	e := &entry.Login{Stamp: w.now, Source: "192.0.2.9:50000", Request: request}
 	e.Attestation.Statement = entry.Effect{
-		Signers: entry.Signers{Fleet: fleetID, Epoch: t.Epoch, TrustVersion: t.Version, Stamp: w.now}, Kind: entry.KindCreateLease, Body: fleet.Sum(request),
+		Signers: entry.Signers{Fleet: fleetID, Epoch: t.Epoch, TrustVersion: t.Version, Stamp: w.now},
+		Kind:    entry.KindCreateLease, Body: fleet.Sum(request),
 	}.Encode()
 	for _, n := range voters {
 		k := key('Q', n)
-		e.Attestation.Signatures = append(e.Attestation.Signatures, identity.KeySignature{Key: k.Public().ID(), Signature: k.Sign(identity.UseEffect, e.Attestation.Statement)})
+		e.Attestation.Signatures = append(e.Attestation.Signatures, identity.KeySignature{
+			Key: k.Public().ID(), Signature: k.Sign(identity.UseEffect, e.Attestation.Statement),
+		})
 	}
 	return e
 }
@@ -106,6 +110,8 @@ func TestProviderFromBelowItsLevelIsIgnored(t *testing.T) {
 	w.reject(w.login("alice@corp", "admin"), `identity provider "corp" not found`)
 }
 
+// A login needs the signatures of a majority of the voters, on exactly that request. It is usable
+// once, within its roles, until it expires.
 func TestLoginNeedsKVoters(t *testing.T) {
 	w := withProviders(t)
 	request := w.loginRequest("alice@corp", nil, "web")
@@ -115,18 +121,23 @@ func TestLoginNeedsKVoters(t *testing.T) {
 	swapped := w.login("alice@corp", "web")
 	swapped.Request = w.login("alice@corp#thief", "web").Request
 	w.reject(swapped, "does not match what the voters signed")
-	w.reject(w.attested(w.loginRequest("alice@corp", func(r *entry.CreateLeaseV1) { r.Login = nil }, "web"), 0, 6), "not a valid login or approved access request")
+	notALogin := w.loginRequest("alice@corp", func(r *entry.CreateLeaseV1) { r.Login = nil }, "web")
+	w.reject(w.attested(notALogin, 0, 6), "not a valid login or approved access request")
 	w.reject(w.login("alice@ad", "web"), "has another issuer")
 
 	held, e := w.login("bob@corp", "db"), w.login("alice@corp", "web")
 	w.must(e)
 	lines := w.fsm.Store().Audit().Seq
-	if w.must(e); w.fsm.Store().Audit().Seq != lines {
+	w.must(e)
+	if w.fsm.Store().Audit().Seq != lines {
 		t.Error("a repeated login wrote an audit line")
 	}
+
 	w.allow("alice@corp", w.sendTo(1, webHost))
 	w.deny("alice@corp", w.sendTo(2, dbHost), "only on hosts with role=web")
 	w.deny("alice@corp", w.lease("child", 30, "web"), "a lease cannot change")
+
+	// The leader can neither replay a revoked login nor hold one back for long.
 	w.allow("alice@corp", w.revoke("alice@corp"))
 	w.reject(e, "already used")
 	w.wait(entry.DerivedLife + time.Second)
@@ -185,33 +196,41 @@ func TestLoginFollowsItsProvider(t *testing.T) {
 	mustRoundTrip(t, w.fsm) // with the command of a login that no provider or voter backs any more
 }
 
+// A name belongs to the provider's subject who first had it, even after a rename at the provider.
+// Anyone else with that user name gets a unique one.
 func TestPersonKeepsOneName(t *testing.T) {
 	w := withProviders(t)
 	name := func(subject, user string) fleet.OperatorName {
-		plan, err := PlanLogin(w.fsm.Store().View, &fleet.Login{Provider: "corp", Issuer: testIssuer, Subject: subject, User: user, Groups: []string{"web"}}, 0, w.now)
+		login := &fleet.Login{Provider: "corp", Issuer: testIssuer, Subject: subject, User: user, Groups: []string{"web"}}
+		plan, err := PlanLogin(w.fsm.Store().View, login, 0, w.now)
 		testcheck.NoError(t, err)
 		return plan.Name
 	}
 	unique := func(subject, user string) fleet.OperatorName {
 		return sso.Names(&fleet.Login{Provider: "corp", Issuer: testIssuer, Subject: subject, User: user})[1]
 	}
+
 	w.must(w.login("alice@corp", "web"))
 	w.allow("alice@corp", w.sendTo(1, webHost))
 	w.must(w.holder("root@corp", "viewer"))
 	w.reject(w.lease("ci@corp", 86400, "viewer"), "reserved for a person")
 	w.wait(3 * time.Hour) // the login has ended, and is stored for its command
+
 	got := []fleet.OperatorName{name("alice", "renamed"), name("impostor", "Alice"), name("x", "root")}
 	if want := []fleet.OperatorName{"alice@corp", unique("impostor", "alice"), unique("x", "root")}; !slices.Equal(got, want) {
 		t.Errorf("got the names %v, want %v", got, want)
 	}
-	w.reject(w.attested(w.loginRequest("alice@corp#2", func(r *entry.CreateLeaseV1) { r.Login.Subject = "impostor" }, "web"), 0, 6), "the name or the roles")
+
+	impostor := w.loginRequest("alice@corp#2", func(r *entry.CreateLeaseV1) { r.Login.Subject = "impostor" }, "web")
+	w.reject(w.attested(impostor, 0, 6), "the name or the roles")
 	w.reject(w.holder("alice@corp#3", "viewer"), "a person who logged in")
 	w.reject(w.lease("alice@corp#3", 60, "viewer"), "reserved for a person")
 
 	w.must(w.login("alice@corp#2", "web"))
 	_, k := principal("alice@corp#2")
 	again, err := w.fsm.Store().Principal("alice@corp", k.Public().ID())
-	if testcheck.NoError(t, err); !w.fsm.Store().SentBy(w.command(1), again) {
+	testcheck.NoError(t, err)
+	if !w.fsm.Store().SentBy(w.command(1), again) {
 		t.Error("the command of an earlier login is not the person's own")
 	}
 }
@@ -271,7 +290,9 @@ func (w *world) approve(who, login string, seconds int64, role string) {
 	l := &state.Lease{Stamp: w.now, Created: w.now, Request: e.Request, Attestation: &entry.Attestation{Statement: effect.Encode()}}
 	for _, n := range []int{0, 6} {
 		k := key('Q', n)
-		l.Attestation.Signatures = append(l.Attestation.Signatures, identity.KeySignature{Key: k.Public().ID(), Signature: k.Sign(identity.UseEffect, l.Attestation.Statement)})
+		l.Attestation.Signatures = append(l.Attestation.Signatures, identity.KeySignature{
+			Key: k.Public().ID(), Signature: k.Sign(identity.UseEffect, l.Attestation.Statement),
+		})
 	}
 	testcheck.NoError(w.tb, populateLease(l))
 	w.tamper(func(s *step) { s.putLease(l) })
@@ -318,7 +339,7 @@ func TestPersonIsNamedByAWorkingLogin(t *testing.T) {
 	w.must(w.login("alice@corp#2", "db"))
 	alice, err := w.fsm.Store().PrincipalNamed("alice@corp", w.now)
 	if testcheck.NoError(t, err); !slices.Equal(alice.Roles, []string{"db"}) {
-		t.Errorf("got the roles %v", alice.Roles)
+		t.Errorf("got the roles %v, want db, from the login that still works", alice.Roles)
 	}
 }
 

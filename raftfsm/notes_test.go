@@ -17,11 +17,15 @@ func (w *world) notes(voter int, notes ...entry.Note) *entry.Notes {
 }
 
 func denial(at int64) entry.Note {
-	return entry.Note{At: at, Activity: fleet.Activity{Kind: fleet.AuditDenial, Action: "SendCommand", Outcome: fleet.OutcomeDenied, Operator: "eve"}}
+	return entry.Note{At: at, Activity: fleet.Activity{
+		Kind: fleet.AuditDenial, Action: "SendCommand", Outcome: fleet.OutcomeDenied, Operator: "eve",
+	}}
 }
 
 func condition(key, value string) entry.Note {
-	return entry.Note{Condition: key, Value: value, Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionWarning, Target: key + "=" + value}}
+	return entry.Note{Condition: key, Value: value, Activity: fleet.Activity{
+		Kind: fleet.AuditEvent, Action: fleet.ActionWarning, Target: key + "=" + value,
+	}}
 }
 
 func (w *world) notification(name string) *entry.Define {
@@ -74,7 +78,7 @@ func TestConditionsWriteOneLinePerTransition(t *testing.T) {
 	testcheck.NoError(t, err)
 	for _, s := range []*state.Store{w.fsm.Store(), restored.Store()} {
 		if got := s.Conditions("a/"); len(got) != 1 || got[0].Key != "a/2" || s.Audit().Conditions != 2 {
-			t.Errorf("conditions below a/: %v, of %d", got, s.Audit().Conditions)
+			t.Errorf("got %v below a/, of %d conditions; want only a/2, of 2", got, s.Audit().Conditions)
 		}
 	}
 	w.tamper(func(s *step) {
@@ -86,11 +90,13 @@ func TestConditionsWriteOneLinePerTransition(t *testing.T) {
 	w.wantLines("a change at the limit", 1, w.notes(0, condition("b/1", "y")))
 }
 
+// A notification's position in the audit trail starts at its creation, survives edits and only moves forward.
 func TestDeliveryFollowsItsNotification(t *testing.T) {
 	w, _ := auditedWorld(t)
 	w.now += second
 	notify := func(r *entry.SendCommandV1) { r.Notify = []string{"ops"} }
 	w.refused(w.send(1, notify), fleet.NotFound)
+
 	first := w.fsm.Store().Audit().Seq
 	w.must(w.notification("ops"))
 	w.must(w.send(1, notify))
@@ -98,11 +104,13 @@ func TestDeliveryFollowsItsNotification(t *testing.T) {
 	if got := w.fsm.Store().Delivery("ops").Seq; got != first {
 		t.Errorf("after an edit the position is %d, want %d", got, first)
 	}
+
 	head := w.fsm.Store().Audit().Seq
 	w.refused(w.delivered("ops", head+1), fleet.Conflict)
 	w.wantLines("progress", 0, w.delivered("ops", head))
 	w.refused(w.delivered("ops", head-1), fleet.Conflict)
 
+	// Progress of a removed notification does not count for a new one of the same name.
 	late := w.delivered("ops", head)
 	w.must(w.defineAs(fleet.NotificationType, "ops", nil, nil))
 	w.refused(late, fleet.NotFound)

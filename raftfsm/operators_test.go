@@ -1,15 +1,14 @@
 package raftfsm
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"testing"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -22,20 +21,22 @@ func TestOperators(t *testing.T) {
 	bobs := key('O', 2)
 	command := func(id int) *entry.SendCommand {
 		return &entry.SendCommand{
-			Authority: w.signs("bob", bobs, "SendCommand", uuid(id), bobsCommand()), Document: []byte(document), Version: "1", ExecutionSeconds: 100,
+			Authority: w.signs("bob", bobs, "SendCommand", uuid(id), bobsCommand()),
+			Document:  []byte(document), Version: "1", ExecutionSeconds: 100,
 		}
 	}
 	w.refused(command(1), fleet.Unauthenticated)
+
 	watch := w.fsm.Store().WatchOperators()
 	o := w.must(w.appoint("bob", 2, "SendCommand", "CreateOperator")).(*fleet.Operator)
-	if o.Name != "bob" || !slices.Equal(o.May, []string{"SendCommand", "CreateOperator"}) || o.Created != w.now || o.Keys[0] != bobs.Public() {
-		t.Errorf("operator %+v", o)
+	wantSame(t, "Name", o.Name, "bob")
+	wantSame(t, "Created", o.Created, w.now)
+	wantSame(t, "key", o.Keys[0], bobs.Public())
+	if want := []string{"SendCommand", "CreateOperator"}; !slices.Equal(o.May, want) {
+		t.Errorf("bob may %v, want %v", o.May, want)
 	}
-	select {
-	case <-watch:
-	default:
-		t.Error("the watch did not fire")
-	}
+	wantSame(t, "the watch on operators fired", hasFired(watch), true)
+
 	w.must(command(1))
 	w.refused(&entry.AddTags{Authority: w.signs("bob", bobs, "AddTagsToResource", "", entry.AddTagsToResourceV1{
 		ResourceType: "ManagedInstance", ResourceId: string(nodeID(1)), Tags: []entry.Tag{{Key: "a", Value: "b"}},
@@ -46,7 +47,7 @@ func TestOperators(t *testing.T) {
 	}
 	for _, may := range [][]string{{"*"}, {"SendCommand", "AddTagsToResource"}, {"DeleteOperator"}} {
 		if err := w.refused(grant(5, may...), fleet.Denied); !strings.Contains(fmt.Sprint(err), "without having that permission") {
-			t.Errorf("%q: %v", may, err)
+			t.Errorf("granting %q: got %v, want an error about the missing permission", may, err)
 		}
 	}
 	w.must(grant(5, "SendCommand"))
@@ -56,9 +57,10 @@ func TestOperators(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.refused(e, fleet.Conflict) })
 	}
+
 	w.now += second
 	if name := w.must(w.dismiss("bob")); name != fleet.OperatorName("bob") {
-		t.Errorf("answered %v", name)
+		t.Errorf("the revocation returned %v, want bob", name)
 	}
 	w.refused(command(2), fleet.Unauthenticated)
 	w.refused(w.dismiss("bob"), fleet.NotFound)
@@ -69,18 +71,16 @@ func TestOperators(t *testing.T) {
 	if w.command(1) == nil {
 		t.Error("revoking the operator deleted their command")
 	}
-	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() ||
-		len(f.Store().Operators()) != 3 || len(f.Store().FormerOperators()) != 1 {
-		t.Errorf("restore: %v", err)
-	}
+
+	restored := mustRoundTrip(t, w.fsm).Store()
+	wantSame(t, "restored operators", len(restored.Operators()), 3)
+	wantSame(t, "restored former operators", len(restored.FormerOperators()), 1)
 }
 
 // The last administrator cannot be revoked.
 func TestLastAdminCannotBeRevoked(t *testing.T) {
 	w := newWorld(t)
-	if err := w.refused(w.dismiss("ada"), fleet.Conflict); !strings.Contains(fmt.Sprint(err), "the last operator with all permissions") {
-		t.Errorf("dismiss: %v", err)
-	}
+	wantErrorText(t, w.refused(w.dismiss("ada"), fleet.Conflict), "the last operator with all permissions")
 	w.must(w.appoint("bob", 2, "SendCommand", "DeleteOperator", "CreateOperator"))
 	w.refused(w.dismiss("ada"), fleet.Conflict)
 	w.must(w.appoint("eve", 3, "*"))
@@ -94,18 +94,20 @@ func TestLastAdminCannotBeRevoked(t *testing.T) {
 	w.must(bobs("dan"))
 	w.must(bobs("bob")) // operators can revoke themselves
 
+	// With a second administrator, the first can go. Then eve is the last.
 	w.must(w.dismiss("ada"))
 	w.refused(w.appoint("gus", 8, "*"), fleet.Unauthenticated)
 	by := entry.DeleteOperatorV1{Name: "eve"}
 	w.refused(&entry.DeleteOperator{Authority: w.signs("eve", key('O', 3), "DeleteOperator", "", by)}, fleet.Conflict)
+
 	b := snapshotOf(t, w.fsm)
 	f, err := restore(b)
-	if err != nil || f.Hash() != w.fsm.Hash() || len(f.Store().Operators()) != 1 || f.Store().Operator("eve") == nil {
-		t.Errorf("restore without the first operator: %v", err)
+	testcheck.NoError(t, err)
+	wantSame(t, "restored hash", f.Hash(), w.fsm.Hash())
+	if len(f.Store().Operators()) != 1 || f.Store().Operator("eve") == nil {
+		t.Errorf("restored the operators %v, want only eve", f.Store().Operators())
 	}
-	if err := f.Restore(io.NopCloser(bytes.NewReader(b))); err != nil {
-		t.Errorf("restore again: %v", err)
-	}
+	testcheck.NoError(t, restoreInto(f, b)) // also into a replica that knows the revocation
 }
 
 // The number of operators is limited, because each is stored permanently and scanned when
@@ -155,8 +157,9 @@ func TestForgedAppointments(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.refused(c.forge(w), c.kind)
+
 			if n := len(w.fsm.Store().Operators()); n != 1 {
-				t.Errorf("%d operators", n)
+				t.Errorf("%d operators, want only ada", n)
 			}
 		})
 	}
@@ -168,7 +171,7 @@ func TestRootKeyAppoints(t *testing.T) {
 	request := w.rescue("eve", 3, rootKey)
 	o := w.must(request).(*fleet.Operator)
 	if o.Name != "eve" || !slices.Equal(o.May, []string{"*"}) || o.Keys[0] != key('O', 3).Public() {
-		t.Errorf("operator %+v", o)
+		t.Errorf("got %+v, want eve with all permissions and her key", o)
 	}
 	w.must(request) // a retry
 	w.must(&entry.DeleteOperator{Authority: w.signs("eve", key('O', 3), "DeleteOperator", "", entry.DeleteOperatorV1{Name: "ada"})})
@@ -182,22 +185,26 @@ func TestRootKeyAppoints(t *testing.T) {
 	w.now += 3600 * second
 	late.Stamp = w.now
 	w.refused(late, fleet.Expired)
-	// The root key cannot sign other requests.
-	w.refused(&entry.DeleteOperator{Authority: w.signs("eve", rootKey, "DeleteOperator", "", entry.DeleteOperatorV1{Name: "eve"})}, fleet.Unauthenticated)
 
-	b := snapshotOf(t, w.fsm)
-	if f, err := restore(b); err != nil || f.Hash() != w.fsm.Hash() || f.Store().Operator("eve") == nil || f.Store().Operator("ada") != nil {
-		t.Errorf("restore: %v", err)
+	// The root key cannot sign other requests.
+	revocation := w.signs("eve", rootKey, "DeleteOperator", "", entry.DeleteOperatorV1{Name: "eve"})
+	w.refused(&entry.DeleteOperator{Authority: revocation}, fleet.Unauthenticated)
+
+	restored := mustRoundTrip(t, w.fsm).Store()
+	if restored.Operator("eve") == nil || restored.Operator("ada") != nil {
+		t.Errorf("restored the operators %v, want eve and not ada", restored.Operators())
 	}
+
+	// A snapshot cannot give eve another key.
+	b := snapshotOf(t, w.fsm)
 	forged := rewrite(t, b, edit(t, tableAppoint, func(a *state.Appointment) bool {
 		if a.Kind == entry.KindAppointOperator {
 			a.Request = encodeJSON(t, newOperator("eve", 1, "*"))
 		}
 		return true
 	}))
-	if _, err := restore(forged); !strings.Contains(fmt.Sprint(err), "does not match its signature") {
-		t.Errorf("a snapshot with another key for eve: %v", err)
-	}
+	_, err := restore(forged)
+	wantErrorText(t, err, "does not match its signature")
 }
 
 // Changing an operator's permissions does not invalidate their earlier requests.
@@ -208,17 +215,20 @@ func TestPermissionChanges(t *testing.T) {
 	bobs := key('O', 2)
 	send := func(id int) *entry.SendCommand {
 		return &entry.SendCommand{
-			Authority: w.signs("bob", bobs, "SendCommand", uuid(id), bobsCommand()), Document: []byte(document), Version: "1", ExecutionSeconds: 100,
+			Authority: w.signs("bob", bobs, "SendCommand", uuid(id), bobsCommand()),
+			Document:  []byte(document), Version: "1", ExecutionSeconds: 100,
 		}
 	}
 	put := func(until int64, may ...string) *entry.PutOperator {
 		return w.putOperator("bob", entry.PutOperatorV1{May: may, Until: until / second})
 	}
+
 	w.must(w.appoint("bob", 2, "SendCommand"))
 	w.now += second
 	w.must(send(1))
 	w.must(put(0, "AddTagsToResource", "PutOperator")) // same timestamp as the command
 	w.refused(send(2), fleet.Denied)
+
 	n := len(w.fsm.Store().Appointments())
 	w.must(put(0, "AddTagsToResource", "PutOperator"))
 	if got := len(w.fsm.Store().Appointments()); got != n {
@@ -228,7 +238,8 @@ func TestPermissionChanges(t *testing.T) {
 
 	// Operators cannot exceed their own permissions or expiry in a grant, even to themselves.
 	own := func(name string, until int64, may ...string) *entry.PutOperator {
-		return &entry.PutOperator{Authority: w.signs("bob", bobs, "PutOperator", "", entry.PutOperatorV1{Name: name, May: may, Until: until / second})}
+		request := entry.PutOperatorV1{Name: name, May: may, Until: until / second}
+		return &entry.PutOperator{Authority: w.signs("bob", bobs, "PutOperator", "", request)}
 	}
 	w.refused(own("bob", 0, "AddTagsToResource", "PutOperator", "SendCommand"), fleet.Denied)
 	w.refused(own("ada", 0, "AddTagsToResource"), fleet.Denied)
@@ -237,19 +248,17 @@ func TestPermissionChanges(t *testing.T) {
 	w.refused(w.putOperator("gus", entry.PutOperatorV1{May: []string{"*"}}), fleet.NotFound)
 	w.refused(put(w.now-second, "SendCommand"), fleet.Invalid)
 
+	// bob's access expires, and only another operator can renew it.
 	end := w.now + 60*second
 	w.must(put(end, "SendCommand", "PutOperator"))
 	w.must(send(3))
 	w.refused(own("bob", 0, "SendCommand", "PutOperator"), fleet.Denied)
 	w.refused(own("bob", end+second, "SendCommand", "PutOperator"), fleet.Denied)
 	w.now = end
-	if err := w.refused(send(4), fleet.Unauthenticated); !strings.Contains(fmt.Sprint(err), "expired at 2026-01-01T00:01:02Z") {
-		t.Errorf("after expiry: %v", err)
-	}
+	wantErrorText(t, w.refused(send(4), fleet.Unauthenticated), "expired at 2026-01-01T00:01:02Z")
 	w.must(put(0, "AddTagsToResource"))
-	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() || f.Store().Operator("bob").Until != 0 {
-		t.Errorf("restore: %v", err)
-	}
+	wantSame(t, "bob's restored expiry", mustRoundTrip(t, w.fsm).Store().Operator("bob").Until, 0)
+
 	// Restore rejects a command dated when its sender lacked the permission.
 	forged := rewrite(t, snapshotOf(t, w.fsm), edit(t, tableRequests, func(r *state.Request) bool {
 		if r.Object == uuid(3) {
@@ -257,9 +266,8 @@ func TestPermissionChanges(t *testing.T) {
 		}
 		return true
 	}))
-	if _, err := restore(forged); !strings.Contains(fmt.Sprint(err), "may not SendCommand") {
-		t.Errorf("command dated while the permission was missing: %v", err)
-	}
+	_, err := restore(forged)
+	wantErrorText(t, err, "may not SendCommand")
 }
 
 // From feature level 4, SendCommand permits canceling one's own commands, but no others.
@@ -275,16 +283,14 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 	cancel := func(id int) *entry.CancelCommand {
 		return &entry.CancelCommand{Authority: w.signs("bob", bobs, "CancelCommand", "", entry.CancelCommandV1{CommandId: uuid(id)})}
 	}
+
 	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel - 1})
 	w.refused(cancel(1), fleet.Denied)
+
 	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel})
 	w.must(cancel(1))
-	if err := w.refused(cancel(2), fleet.Denied); !strings.Contains(fmt.Sprint(err), "their own") {
-		t.Errorf("ada's command: %v", err)
-	}
-	if f, err := restore(snapshotOf(t, w.fsm)); err != nil || f.Hash() != w.fsm.Hash() {
-		t.Errorf("restore: %v", err)
-	}
+	wantErrorText(t, w.refused(cancel(2), fleet.Denied), "their own")
+	mustRoundTrip(t, w.fsm)
 }
 
 // From feature level 4, repeating an operator change succeeds, unless the key or permissions differ.

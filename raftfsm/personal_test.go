@@ -26,6 +26,8 @@ func (w *world) openPersonal(who string, host int) *fleet.Command {
 	return w.allow(who, w.personalSession(host)).(*fleet.Command)
 }
 
+// A person keeps one account across logins and hosts. A namesake, from another provider or a later
+// time, gets another name and UID, and a lease gets no account.
 func TestPersonalAccountsAreNotShared(t *testing.T) {
 	w := withProviders(t)
 	w.must(w.login("dev@corp", "web"))
@@ -33,10 +35,10 @@ func TestPersonalAccountsAreNotShared(t *testing.T) {
 	w.allow("wes", w.consoleLogin("dev@ad", nil, "web"))
 	first := w.openPersonal("dev@corp", webHost).Personal.Account
 	if again := w.openPersonal("dev@corp#again", otherWebHost).Personal.Account; first.Name != "dev" || again != first {
-		t.Errorf("two logins of one person got %v and %v", first, again)
+		t.Errorf("two logins of one person got %v and %v, want the same account, dev", first, again)
 	}
 	if other := w.openPersonal("dev@ad", webHost).Personal.Account; other.Name != "dev-ad" || other.UID == first.UID {
-		t.Errorf("dev@corp got %v, and dev@ad %v", first, other)
+		t.Errorf("dev@corp got %v and dev@ad %v, want dev-ad with another UID", first, other)
 	}
 
 	leaver := w.openPersonal("dee", dbHost).Personal.Account
@@ -44,7 +46,7 @@ func TestPersonalAccountsAreNotShared(t *testing.T) {
 	w.now += second
 	w.must(w.holder("dee#new", "db"))
 	if joiner := w.openPersonal("dee#new", dbHost).Personal.Account; joiner.Name == leaver.Name || joiner.UID == leaver.UID {
-		t.Errorf("the first dee got %v, and the second %v", leaver, joiner)
+		t.Errorf("the first dee got %v and the second %v, want another name and UID", leaver, joiner)
 	}
 
 	w.allow("wes", w.lease("ci", 60, "web"))
@@ -99,7 +101,7 @@ func TestPersonalAccountsNeedTheirLevel(t *testing.T) {
 	w.must(&entry.Features{Stamp: w.now, Level: entry.AccessLevel})
 	w.reject(w.role("sudoers", personalRule("", "sudo")), "require release 0.5.0")
 	if c := w.must(w.personalSession(voterHost)).(*fleet.Command); c.Personal != nil {
-		t.Errorf("feature level 6 allocated %v", c.Personal)
+		t.Errorf("feature level 6 allocated %v, want no account", c.Personal)
 	}
 }
 
@@ -120,7 +122,7 @@ func TestForgedAccountGrant(t *testing.T) {
 		for _, applied := range []int{0, len(w.log)} {
 			err := restoreInto(w.replicaAt(applied), snapshotOf(t, w.fsm))
 			if err == nil || !strings.Contains(err.Error(), string(c.ID)) {
-				t.Errorf("forged %s, replica at entry %d: got %v", name, applied, err)
+				t.Errorf("forged %s, replica at entry %d: got %v, want an error that names command %s", name, applied, err, c.ID)
 			}
 		}
 	}

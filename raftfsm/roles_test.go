@@ -10,6 +10,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// lea manages roles and operators, but can never hand out or take away more than she has herself.
 func TestRoleDelegation(t *testing.T) {
 	w := teams(t)
 	w.deny("wes", w.role("web", rule("", "SendCommand")), "may not DefineRole")
@@ -29,11 +30,13 @@ func TestRoleDelegation(t *testing.T) {
 	w.reject(w.setRoles("joe", "absent"), `role "absent" not found`)
 	w.reject(w.role("admin", own...), "built-in role")
 
+	// A role cannot be removed while an operator or a lease holds it.
 	w.reject(w.role("canary"), `is held by "joe"`)
 	w.allow("lea", w.dismiss("joe"))
 	w.must(w.lease("ci", 60, "canary"))
 	w.reject(w.role("canary"), `is held by "ci"`)
 
+	// Once her own access has an expiry, she can only narrow a role.
 	w.must(w.putOperator("lea", entry.PutOperatorV1{Roles: []string{"lea"}, Until: w.now/second + 30}))
 	w.deny("lea", w.role("canary", rule("role=web", "SendCommand")), "when their own expire")
 	w.allow("lea", w.role("canary", rule("role=web ring=1 rack=1", "SendCommand")))
@@ -62,6 +65,8 @@ func TestLastAdministratorWithRoles(t *testing.T) {
 	w.deny("wes", w.setRoles("wes", "web"), last)
 }
 
+// An object can be owned by a service account, if its author may act as that account. It then outlives
+// its author, but not the account.
 func TestOwners(t *testing.T) {
 	w := teams(t)
 	grant := func(owner string) *entry.Define {
@@ -73,6 +78,7 @@ func TestOwners(t *testing.T) {
 	for name, role := range map[string]string{"web-bot": "web", "db-bot": "db", "root-bot": "admin"} {
 		w.must(w.putOperator(name, entry.PutOperatorV1{Service: true, Roles: []string{role}}))
 	}
+
 	w.allow("wes", grant(""))
 	w.deny("wes", grant("web-bot"), "ActAs is missing")
 	w.must(w.role("act", rule("", "ActAs")))
@@ -82,6 +88,7 @@ func TestOwners(t *testing.T) {
 	w.reject(grant("dee"), `service account "dee" not found`)
 	w.deny("web-bot", w.sendTo(1), "does not belong to operator")
 
+	// A lease cannot be an owner, so it must name one.
 	w.must(w.lease("ci", 60, "admin"))
 	w.deny("ci", grant(""), "cannot own an object")
 	w.allow("ci", grant("web-bot"))
@@ -89,6 +96,7 @@ func TestOwners(t *testing.T) {
 	w.deny("ci", w.backups("nightly", func(r *entry.ScheduleBackupV1) { r.Owner = "web-bot" }), "which scheduled backups require")
 	w.allow("ci", w.backups("nightly", func(r *entry.ScheduleBackupV1) { r.Owner = "root-bot" }))
 
+	// A new account with the same name does not inherit the schedule.
 	backsUp := func() error { return StillMayBackUp(w.fsm.Store().View, w.fsm.Store().BackupSchedule("nightly")) }
 	w.must(w.revoke("ci"))
 	testcheck.NoError(t, backsUp())
@@ -126,6 +134,8 @@ func TestLevelFourRejectsNewFields(t *testing.T) {
 	with := func(request []byte, field string) json.RawMessage {
 		return append(bytes.Clone(request[:len(request)-1]), ","+field+"}"...)
 	}
+
+	// Requests of later levels, and valid requests with a later field in any spelling, even an empty one.
 	put, schedule := w.putOperator("bob", entry.PutOperatorV1{May: []string{"RenameNode"}}), w.backups("nightly", nil)
 	bodies := []entry.Body{
 		w.setRoles("bob", "viewer"), w.lease("ci", 60, "viewer"), w.revoke("ci"),
@@ -137,11 +147,14 @@ func TestLevelFourRejectsNewFields(t *testing.T) {
 	for _, field := range []string{`"Owner":""`, `"Owner":null`, `"owner":""`} {
 		bodies = append(bodies, &entry.ScheduleBackup{Authority: w.authority("ScheduleBackup", "", with(schedule.Request, field))})
 	}
+
 	for _, body := range bodies {
 		if w.apply(body).Err == nil {
 			t.Errorf("%s %s was accepted", body.Kind(), body.(authority).Signed().Request)
 		}
 	}
+
+	// Without those fields, the same requests are accepted.
 	w.must(put)
 	w.must(schedule)
 }

@@ -24,10 +24,12 @@ func TestRevocationAfterExpiry(t *testing.T) {
 			w.must(w.login("alice@corp", "web"))
 			w.allow(test.signer, w.sendTo(1, webHost))
 			command := string(w.fsm.Store().Commands(1, "")[0].ID)
+
 			w.now += 3601 * second
 			if o, err := w.fsm.Store().Sponsor(entry.KindSendCommand, command, w.now); err != nil || !o.Over(w.now) {
 				t.Fatalf("after the expiry: got %v, %v; want an expired sponsor", o, err)
 			}
+
 			w.must(test.revoke(w))
 			if _, err := w.fsm.Store().Sponsor(entry.KindSendCommand, command, w.now); err == nil {
 				t.Error("the sponsor still counts as expired, not as revoked")

@@ -28,6 +28,8 @@ func (w *world) setTrust(t *identity.Trust) {
 	w.tamper(func(s *step) { s.PutTrust(t) })
 }
 
+// One voter forges a login under the first trust.json, in which it was the only voter. Everything that
+// the login created and that is still in effect is reported as unproven.
 func TestUnprovenLogin(t *testing.T) {
 	w := teams(t)
 	alone := w.fsm.Store().Trust()

@@ -77,7 +77,10 @@ func (w *world) window(name string, edit func(*fleet.Window)) *entry.Define {
 }
 
 func windowContent(w *world, schedule string, edit func(*fleet.Window)) []byte {
-	content := &fleet.Window{Schedule: schedule, Duration: "30m", Targets: []fleet.WindowTarget{{All: true}}, Tasks: []fleet.WindowTask{{Name: "a", Script: "true"}}}
+	content := &fleet.Window{
+		Schedule: schedule, Duration: "30m",
+		Targets: []fleet.WindowTarget{{All: true}}, Tasks: []fleet.WindowTask{{Name: "a", Script: "true"}},
+	}
 	if edit != nil {
 		edit(content)
 	}
@@ -87,7 +90,8 @@ func windowContent(w *world, schedule string, edit func(*fleet.Window)) []byte {
 // freeze stores a freeze of all windows that starts now.
 func (w *world) freeze(d time.Duration) *entry.Define {
 	now := time.Unix(0, w.now).UTC()
-	return w.defineAs(fleet.FreezeType, "freeze", encodeJSON(w.tb, fleet.Freeze{Periods: []fleet.FreezePeriod{{From: now, Until: now.Add(d)}}}), nil)
+	freeze := fleet.Freeze{Periods: []fleet.FreezePeriod{{From: now, Until: now.Add(d)}}}
+	return w.defineAs(fleet.FreezeType, "freeze", encodeJSON(w.tb, freeze), nil)
 }
 
 // togglePause pauses or resumes a window.
@@ -99,7 +103,8 @@ func (w *world) togglePause(name string) *entry.Define {
 			i.Labels[0].From, i.Labels[0].To = from, 0
 		}
 	}
-	return &entry.Define{Authority: w.authority(policy.DefineWindow, "", entry.DefineV1{Items: []entry.DefineItemV1{i}}), Type: fleet.WindowType}
+	request := entry.DefineV1{Items: []entry.DefineItemV1{i}}
+	return &entry.Define{Authority: w.authority(policy.DefineWindow, "", request), Type: fleet.WindowType}
 }
 
 func (w *world) signal(r entry.SignalV1) *entry.Signal {
@@ -123,7 +128,9 @@ func signedBy(e *entry.Derive, voters ...int) *entry.Derive {
 	signed := *e
 	signed.Signatures = nil
 	for _, n := range voters {
-		signed.Signatures = append(signed.Signatures, identity.KeySignature{Key: key('Q', n).Public().ID(), Signature: key('Q', n).Sign(identity.UseDerived, e.Record)})
+		k := key('Q', n)
+		signature := identity.KeySignature{Key: k.Public().ID(), Signature: k.Sign(identity.UseDerived, e.Record)}
+		signed.Signatures = append(signed.Signatures, signature)
 	}
 	return &signed
 }
@@ -137,7 +144,10 @@ func (w *world) firstRecord(id string) *entry.Derive {
 	command := &entry.DerivedCommand{Request: encodeJSON(w.tb, bobsCommand()), Document: []byte(document), Version: "1", ExecutionSeconds: 100}
 	e.Sequence, e.Version, e.Source, e.Owner = 1, version.N, version.Index, version.Operator
 	e.Status, e.Started, e.StartBy = fleet.ExecutionInProgress, w.now, w.now+1800*second
-	e.Steps = []fleet.ExecutionStep{{Task: "a", Status: e.Status, Command: fleet.CommandID(fleet.DerivedID(id)), Digest: command.Digest(), Started: w.now, NotAfter: e.StartBy}}
+	e.Steps = []fleet.ExecutionStep{{
+		Task: "a", Status: e.Status, Command: fleet.CommandID(fleet.DerivedID(id)),
+		Digest: command.Digest(), Started: w.now, NotAfter: e.StartBy,
+	}}
 	record := entry.Derived{Fleet: fleetID, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: w.now, Index: w.index, Execution: e}
 	return signedBy(&entry.Derive{Stamp: w.now, Record: record.Encode(), Command: command}, 0, 1)
 }
