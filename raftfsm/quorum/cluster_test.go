@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,7 @@ type registers struct {
 
 func newRegisters() *registers { return &registers{values: map[string]string{}} }
 
+// set returns the entry that sets a key. The state machine refuses the value "refused".
 func set(key string, value any) []byte {
 	b, err := entry.Encode(&entry.Address{Stamp: 1, Request: fmt.Appendf(nil, "%s=%v", key, value)})
 	if err != nil {
@@ -50,6 +52,7 @@ func (r *registers) Apply(l *raft.Log) any {
 		panic(err)
 	}
 	key, value, _ := strings.Cut(string(body.(*entry.Address).Request), "=")
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.values[key]
@@ -126,6 +129,7 @@ type cluster struct {
 	trust []fleet.NodeID // voters of trust.json
 }
 
+// member is one host of a cluster. Its q is nil while it is down.
 type member struct {
 	c      *cluster
 	id     fleet.NodeID
@@ -153,12 +157,14 @@ func newCluster(t *testing.T, n int) *cluster {
 		c.log = slog.New(slog.NewTextHandler(os.Stderr, nil))
 	}
 	c.net.SetLatency(time.Millisecond)
+
 	var servers []raft.Server
 	for range n {
 		m := c.add()
 		c.trusts(m)
 		servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m.id), Address: raft.ServerAddress(m.id)})
 	}
+
 	for _, m := range c.nodes {
 		config := raftConfig(Config{Self: m.id, Timing: DefaultTiming})
 		config.Logger = newRaftLogger(c.log)
@@ -207,6 +213,7 @@ func (c *cluster) byID(id fleet.NodeID) *member {
 	return nil
 }
 
+// start starts a host on its current stores, with an empty state machine.
 func (m *member) start() {
 	m.c.t.Helper()
 	l, err := m.host.Listen("tcp", raftPort)
@@ -216,6 +223,7 @@ func (m *member) start() {
 	m.fsm = newRegisters()
 	m.failed = make(chan error, 10)
 	failed := m.failed
+
 	cfg := Config{
 		Self: m.id, FSM: m.fsm, Listener: l, Timing: DefaultTiming, Logger: m.c.log.With("node", m.id),
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
@@ -232,6 +240,7 @@ func (m *member) start() {
 		Ask:   m.ask, Mark: m.mark, Voters: m.c.voters,
 		Fatal: func(err error) { failed <- err },
 	}
+
 	rc := raftConfig(cfg)
 	if m.c.tune != nil {
 		m.c.tune(m, rc)
@@ -269,6 +278,7 @@ func (m *member) crash() {
 	m.host.Up()
 }
 
+// close stops a host cleanly, if it is running.
 func (m *member) close(limit time.Duration) {
 	m.c.t.Helper()
 	if m.q == nil {
@@ -292,18 +302,12 @@ func (c *cluster) stop() {
 	time.Sleep(time.Minute) // let the timers that Raft never stops expire
 }
 
-// leader waits until some host is ready to lead.
+// leader waits until some host, other than those in except, is ready to lead.
 func (c *cluster) leader(except ...*member) *member {
 	c.t.Helper()
 	for range 600 {
-	nodes:
 		for _, m := range c.nodes {
-			for _, e := range except {
-				if m == e {
-					continue nodes
-				}
-			}
-			if m.q != nil && m.q.Ready() {
+			if !slices.Contains(except, m) && m.q != nil && m.q.Ready() {
 				return m
 			}
 		}
@@ -311,6 +315,14 @@ func (c *cluster) leader(except ...*member) *member {
 	}
 	c.t.Fatal("no leader within a minute")
 	return nil
+}
+
+// followerOf returns the first host that is not the given leader.
+func (c *cluster) followerOf(leader *member) *member {
+	if c.nodes[0] == leader {
+		return c.nodes[1]
+	}
+	return c.nodes[0]
 }
 
 // propose commits one entry through the current leader, and fails the test on timeout.
@@ -348,10 +360,11 @@ func (c *cluster) converge() map[string]string {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	c.t.Fatalf("states differ: %v", states)
+	c.t.Fatalf("after a minute the hosts have %v, want the same values", states)
 	return nil
 }
 
+// simulate runs a subtest in virtual time.
 func simulate(t *testing.T, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }

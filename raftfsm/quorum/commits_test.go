@@ -25,13 +25,14 @@ func TestFollowersAreNotifiedOfCommits(t *testing.T) {
 		}
 		c.leader()
 		time.Sleep(time.Second) // wait until the slow follower has the term's first entries
+
 		for i := range 20 {
 			key := fmt.Sprint("k", i)
 			c.propose(key, i)
 			time.Sleep(60 * time.Millisecond)
 			for _, m := range c.nodes {
 				if got := m.fsm.get(key); got != fmt.Sprint(i) {
-					t.Errorf("%s has %q for %s 60ms after it was decided", m.id, got, key)
+					t.Errorf("%s has %q for %s 60ms after it was committed, want %d", m.id, got, key, i)
 				}
 			}
 			time.Sleep(time.Second)

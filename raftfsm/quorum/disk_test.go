@@ -54,11 +54,14 @@ func TestHungDisk(t *testing.T) {
 			m.start()
 			c.leader()
 		}
+
+		// The leader is idle, so only the probe can notice that its disk hangs.
 		l := c.leader()
 		time.Sleep(time.Minute)
 		repaired := make(chan struct{})
 		hung.Store(l, repaired)
 		start := time.Now()
+
 		next := c.leader(l)
 		took := time.Since(start)
 		t.Logf("another leader after %v", took)
@@ -71,6 +74,7 @@ func TestHungDisk(t *testing.T) {
 		if _, err := next.q.Propose(t.Context(), set("k", "new")); err != nil {
 			t.Errorf("Propose on the new leader: %v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := l.q.Close(ctx); err == nil {
@@ -79,22 +83,22 @@ func TestHungDisk(t *testing.T) {
 		l.q = nil
 		close(repaired)
 	})
+
 	simulate(t, "of a follower", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
-		victim := c.nodes[0]
-		if victim == l {
-			victim = c.nodes[1]
-		}
+		victim := c.followerOf(l)
 		victim.crash()
 		hang := make(chan struct{})
 		victim.probe = func() error { <-hang; return nil }
 		victim.start()
+
 		select {
 		case <-victim.failed:
 		case <-time.After(25 * time.Second):
 			t.Error("a follower with a hung disk kept running")
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_ = victim.q.Close(ctx)
@@ -118,6 +122,8 @@ func TestSlowDisks(t *testing.T) {
 			c.leader()
 		}
 		time.Sleep(time.Minute)
+
+		// Propose an entry every three seconds, for ten minutes.
 		l := c.leader()
 		before := l.q.Stats().Term
 		committed, slowest := 0, time.Duration(0)
@@ -128,6 +134,7 @@ func TestSlowDisks(t *testing.T) {
 			committed++
 			time.Sleep(3 * time.Second)
 		}
+
 		l = c.leader()
 		t.Logf("%d elections in 10 minutes; %d entries committed, the slowest in %v", l.q.Stats().Term-before, committed, slowest)
 		if elections := l.q.Stats().Term - before; elections > 3 {
@@ -136,6 +143,7 @@ func TestSlowDisks(t *testing.T) {
 		if delay := l.q.DiskDelay(); delay < SlowDisk {
 			t.Errorf("DiskDelay = %v, want at least %v", delay, SlowDisk)
 		}
+
 		// Elections take longer, but still complete.
 		l.crash()
 		start := time.Now()
@@ -180,11 +188,13 @@ func TestFullDiskHandsOver(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		l := c.leader()
+
 		l.logs.(*faultyLogs).set(func() error { return syscall.ENOSPC }, nil)
 		start := time.Now()
 		if _, err := l.q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.Unknown {
 			t.Errorf("Propose: %v, want unknown outcome", err)
 		}
+
 		next := c.leader(l)
 		took := time.Since(start)
 		t.Logf("another leader after %v", took)
@@ -192,11 +202,12 @@ func TestFullDiskHandsOver(t *testing.T) {
 			t.Errorf("another leader after %v, want within 500ms", took)
 		}
 		if err := <-l.failed; fleet.HintOf(err) == "" {
-			t.Errorf("error %v lacks the expected hint", err)
+			t.Errorf("Fatal got %v without a hint, want one", err)
 		}
 		if _, err := next.q.Propose(t.Context(), set("k", 2)); err != nil {
 			t.Errorf("Propose on the new leader: %v", err)
 		}
+
 		// The service manager keeps restarting the host until space is freed.
 		l.close(10 * time.Second)
 		terms := next.q.Stats().Term
@@ -209,6 +220,7 @@ func TestFullDiskHandsOver(t *testing.T) {
 		if got := c.leader(l).q.Stats().Term; got != terms {
 			t.Errorf("the term went from %d to %d while a voter with a full disk kept restarting", terms, got)
 		}
+
 		l.logs.(*faultyLogs).set(nil, nil)
 		l.start()
 		c.propose("k", 4)

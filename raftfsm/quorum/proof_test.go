@@ -85,7 +85,7 @@ func TestMultiplierDoesNotWeakenReads(t *testing.T) {
 		arrived := time.Now()
 		err := trans.checkAge(c.age, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 		if inDoubt := trans.doubt.exists(arrived); errors.Is(err, errLate) != c.dropped || inDoubt != c.inDoubt {
-			t.Errorf("%+v: in doubt: %t, error: %v", c, inDoubt, err)
+			t.Errorf("a response aged %v: got doubt %t and the error %v, want doubt %t and dropped %t", c.age, inDoubt, err, c.inDoubt, c.dropped)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,29 +19,35 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
+// A cluster elects a leader, which commits entries in order and returns each one's answer. Followers
+// refuse writes and reads, and name the leader.
 func TestElectAndReplicate(t *testing.T) {
 	simulate(t, "three voters", func(t *testing.T) {
 		c := newCluster(t, 3)
 		start := time.Now()
 		l := c.leader()
 		if took := time.Since(start); took > 10*time.Second {
-			t.Errorf("election took %v", took)
+			t.Errorf("the election took %v, want within 10s", took)
 		}
+
 		for i := range 50 {
 			answer, err := l.q.Propose(t.Context(), set("k", i))
 			if err != nil || answer.Err != nil {
-				t.Fatalf("entry %d: %v, %v", i, answer.Err, err)
+				t.Fatalf("entry %d: got the refusal %v and the error %v, want neither", i, answer.Err, err)
 			}
 			if want := strconv.Itoa(i - 1); i > 0 && answer.Value != want {
 				t.Errorf("entry %d: the value before was %v, want %v", i, answer.Value, want)
 			}
 		}
+
+		// The state machine's refusal is an answer, not an error of Propose.
 		if answer, err := l.q.Propose(t.Context(), set("k", "refused")); err != nil || fleet.KindOf(answer.Err) != fleet.Conflict {
-			t.Errorf("refused entry: answer %+v, error %v", answer, err)
+			t.Errorf("refused entry: got the answer %+v and the error %v, want a Conflict in the answer only", answer, err)
 		}
 		if got := c.converge()["k"]; got != "49" {
 			t.Errorf("k is %q, want 49", got)
 		}
+
 		for _, m := range c.nodes {
 			if m.q.Leader() != l.id {
 				t.Errorf("%s thinks that %q leads, not %s", m.id, m.q.Leader(), l.id)
@@ -57,12 +64,13 @@ func TestElectAndReplicate(t *testing.T) {
 			}
 		}
 	})
+
 	simulate(t, "one voter", func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.propose("k", 1)
 		index, err := c.nodes[0].q.ReadIndex(t.Context())
 		if err != nil || index != c.nodes[0].fsm.Applied() {
-			t.Errorf("ReadIndex: %d, %v", index, err)
+			t.Errorf("ReadIndex = %d, %v; want the applied index %d", index, err, c.nodes[0].fsm.Applied())
 		}
 	})
 }
@@ -72,6 +80,7 @@ func TestProposeValidatesEntries(t *testing.T) {
 	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
+
 		for _, test := range []struct {
 			name string
 			b    []byte
@@ -86,6 +95,7 @@ func TestProposeValidatesEntries(t *testing.T) {
 				t.Errorf("%s: %v, want %v", test.name, err, test.want)
 			}
 		}
+
 		done, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := l.q.Propose(done, set("k", 1)); fleet.KindOf(err) != fleet.Unavailable || l.fsm.get("k") != "" {
@@ -94,6 +104,7 @@ func TestProposeValidatesEntries(t *testing.T) {
 	})
 }
 
+// Committed entries survive the loss of any host, and a leader without a majority commits and serves nothing.
 func TestHostFailures(t *testing.T) {
 	simulate(t, "the leader crashes and comes back", func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -104,30 +115,37 @@ func TestHostFailures(t *testing.T) {
 			c.propose("after", round)
 			l.start()
 			c.propose("both", round)
+
 			want := map[string]string{"round": strconv.Itoa(round), "after": strconv.Itoa(round), "both": strconv.Itoa(round)}
 			if got := c.converge(); fmt.Sprint(got) != fmt.Sprint(want) {
 				t.Fatalf("round %d: %v, want %v", round, got, want)
 			}
 		}
 	})
+
 	simulate(t, "all crash", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", 1)
+
 		for _, m := range c.nodes {
 			m.crash()
 		}
 		for _, m := range c.nodes {
 			m.start()
 		}
+
 		c.leader()
 		if got := c.converge()["k"]; got != "1" {
 			t.Errorf("k is %q after all restarted, want 1", got)
 		}
 	})
+
 	simulate(t, "a leader alone decides and reads nothing", func(t *testing.T) {
 		c := newCluster(t, 3)
 		old := c.leader()
 		c.propose("k", 1)
+
+		// The leader is cut off before it notices, so it cannot know what becomes of the entry.
 		c.net.Isolate(old.host)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -135,6 +153,8 @@ func TestHostFailures(t *testing.T) {
 		if fleet.KindOf(err) != fleet.Unknown {
 			t.Errorf("Propose: %v, want unknown outcome", err)
 		}
+
+		// The other two go on, and the old leader has stepped down.
 		l := c.leader(old)
 		if _, err := l.q.Propose(t.Context(), set("k", 2)); err != nil {
 			t.Errorf("Propose on the other side: %v", err)
@@ -145,22 +165,62 @@ func TestHostFailures(t *testing.T) {
 		if _, err := old.q.Propose(ctx, set("k", "alone")); fleet.KindOf(err) != fleet.NoQuorum {
 			t.Errorf("Propose after it stepped down: %v, want no quorum", err)
 		}
+
 		c.net.HealAll()
 		if got := c.converge()["k"]; got != "2" {
 			t.Errorf("k is %q, want 2", got)
 		}
 	})
+
 	simulate(t, "the leader stops in order", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		c.propose("k", 1)
+
 		start := time.Now()
 		l.close(10 * time.Second)
 		c.leader()
 		if took := time.Since(start); took > time.Second {
-			t.Errorf("a new leader after %v; leadership was not handed over", took)
+			t.Errorf("a new leader after %v, want a handover within 1s", took)
 		}
 	})
+}
+
+// disrupt causes the network fault of one round. The five kinds of fault take turns.
+func (c *cluster) disrupt(round int, victim *member) {
+	switch round % 5 {
+	case 0:
+		c.net.Isolate(victim.host)
+	case 1: // the victim can send, but not receive
+		for _, m := range c.nodes {
+			if m != victim {
+				c.net.CutOneWay(m.host, victim.host)
+			}
+		}
+	case 2: // the victim can receive, but not send
+		for _, m := range c.nodes {
+			if m != victim {
+				c.net.CutOneWay(victim.host, m.host)
+			}
+		}
+	case 3: // flapping
+		for range 10 {
+			c.net.Isolate(victim.host)
+			time.Sleep(300 * time.Millisecond)
+			c.net.HealAll()
+			time.Sleep(300 * time.Millisecond)
+		}
+	case 4: // a partial partition between two hosts
+		if other := c.nodes[(round+1)%len(c.nodes)]; other != victim {
+			c.net.Cut(victim.host, other.host)
+		}
+	}
+}
+
+// number returns the value of the key "n" on a host, or 0 if it has none.
+func (m *member) number() int64 {
+	n, _ := strconv.ParseInt("0"+m.fsm.get("n"), 10, 64)
+	return n
 }
 
 // TestLinearizable writes an increasing number through the leader and reads it on every host,
@@ -170,6 +230,7 @@ func TestLinearizable(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		simulate(t, fmt.Sprintf("%d voters", voters), func(t *testing.T) {
 			c := newCluster(t, voters)
+
 			// One host is slow to step down, and acts as leader for seconds after a new one is elected.
 			slow := c.nodes[0]
 			slow.close(time.Minute)
@@ -179,6 +240,7 @@ func TestLinearizable(t *testing.T) {
 				}
 			}
 			slow.start()
+
 			ctx, cancel := context.WithCancel(t.Context())
 			var acknowledged, reads, refused atomic.Int64
 			var group sync.WaitGroup
@@ -196,6 +258,7 @@ func TestLinearizable(t *testing.T) {
 					time.Sleep(40 * time.Millisecond)
 				}
 			})
+
 			for _, m := range c.nodes {
 				for range 3 {
 					group.Go(func() { // read locally, even on a deposed leader
@@ -210,7 +273,7 @@ func TestLinearizable(t *testing.T) {
 								if m.fsm.Applied() < index {
 									t.Errorf("%s: applied %d after ReadIndex gave %d", m.id, m.fsm.Applied(), index)
 								}
-								got, _ := strconv.ParseInt("0"+m.fsm.get("n"), 10, 64)
+								got := m.number()
 								reads.Add(1)
 								if got < atLeast {
 									t.Errorf("%s read %d when %d was acknowledged before", m.id, got, atLeast)
@@ -221,7 +284,8 @@ func TestLinearizable(t *testing.T) {
 					})
 				}
 			}
-			before := int64(0)
+
+			// Every third round starts with the slow host as leader, and every second fault hits the leader.
 			for round := range testcheck.Size(16, 40) {
 				l := c.leader()
 				if round%3 == 0 && l != slow {
@@ -232,42 +296,18 @@ func TestLinearizable(t *testing.T) {
 				if round%2 == 0 {
 					victim = l
 				}
-				other := c.nodes[(round+1)%voters]
-				switch round % 5 {
-				case 0:
-					c.net.Isolate(victim.host)
-				case 1:
-					for _, m := range c.nodes {
-						if m != victim {
-							c.net.CutOneWay(m.host, victim.host)
-						}
-					}
-				case 2:
-					for _, m := range c.nodes {
-						if m != victim {
-							c.net.CutOneWay(victim.host, m.host)
-						}
-					}
-				case 3: // flapping
-					for range 10 {
-						c.net.Isolate(victim.host)
-						time.Sleep(300 * time.Millisecond)
-						c.net.HealAll()
-						time.Sleep(300 * time.Millisecond)
-					}
-				case 4: // a partial partition between two hosts
-					if victim != other {
-						c.net.Cut(victim.host, other.host)
-					}
-				}
+
+				c.disrupt(round, victim)
 				time.Sleep(time.Duration(1+round%4) * 1500 * time.Millisecond)
 				c.net.HealAll()
+
 				healed := acknowledged.Load()
 				eventually(t, "progress after the network healed", func() bool { return acknowledged.Load() > healed })
-				if got := acknowledged.Load(); got < before {
-					t.Errorf("acknowledged fell from %d to %d", before, got)
+				if !slices.ContainsFunc(c.nodes, func(m *member) bool { return m.number() >= healed }) {
+					t.Errorf("round %d: no host has reached %d, which was acknowledged", round, healed)
 				}
 			}
+
 			last := acknowledged.Load()
 			cancel()
 			group.Wait()
@@ -275,6 +315,7 @@ func TestLinearizable(t *testing.T) {
 			if got, _ := strconv.ParseInt(state["n"], 10, 64); got < last {
 				t.Errorf("the state ends with %d, and %d was acknowledged", got, last)
 			}
+
 			t.Logf("%d writes, %d reads, %d reads refused", last, reads.Load(), refused.Load())
 			if reads.Load() < 1000 || last < 500 {
 				t.Errorf("only %d reads and %d writes: too few for a meaningful test", reads.Load(), last)
@@ -298,6 +339,8 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		for c.leader() != slow {
 			_ = c.leader().q.raft.LeadershipTransferToServer(raft.ServerID(slow.id), raft.ServerAddress(slow.id)).Error()
 		}
+
+		// Two non-voters join.
 		for range 2 {
 			m := c.add()
 			m.start()
@@ -306,6 +349,8 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		if _, err := slow.q.ReadIndex(t.Context()); err != nil {
 			t.Fatalf("ReadIndex on a fully connected leader: %v", err)
 		}
+
+		// The leader and the non-voters are three of five hosts, but the other two voters elect a new leader.
 		for _, m := range append([]*member{slow}, c.nodes[3:]...) {
 			c.net.Cut(m.host, c.nodes[1].host)
 			c.net.Cut(m.host, c.nodes[2].host)
@@ -314,11 +359,12 @@ func TestReadIndexCountsVotersOnly(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if index, err := slow.q.ReadIndex(ctx); err == nil {
-			t.Errorf("a deposed leader returned index %d", index)
+			t.Errorf("a deposed leader returned index %d, want an error", index)
 		}
 	})
 }
 
+// Readers share a leadership check, but never one that started before they arrived.
 func TestReadBatches(t *testing.T) {
 	simulate(t, "", func(t *testing.T) {
 		var rounds atomic.Uint64
@@ -333,16 +379,18 @@ func TestReadBatches(t *testing.T) {
 		get := func() *readBatch {
 			b, ok := r.join(&workers, &calls)
 			if !ok {
-				t.Fatal("closed")
+				t.Fatal("join failed, although the gate is open")
 			}
 			return b
 		}
+
 		first := get()
 		synctest.Wait() // the first batch's check has started
 		second, third := get(), get()
 		if second != third || second == first {
 			t.Error("callers that came during a round must share the next one")
 		}
+
 		goOn <- struct{}{}
 		goOn <- struct{}{}
 		<-second.done
@@ -350,6 +398,8 @@ func TestReadBatches(t *testing.T) {
 			t.Errorf("rounds %d and %d, want 1 and 2", first.index, second.index)
 		}
 		workers.Wait()
+
+		// A reader that arrives when no check is running starts a new one, and nothing is left running.
 		get()
 		goOn <- struct{}{}
 		workers.Wait()
@@ -359,6 +409,8 @@ func TestReadBatches(t *testing.T) {
 	})
 }
 
+// A process that was paused doubts its leadership for as long as stale responses could arrive.
+// Meanwhile, it confirms each read with an entry in the log.
 func TestDoubt(t *testing.T) {
 	start := time.Unix(1e9, 0)
 	at := func(d time.Duration) time.Time { return start.Add(d) }
@@ -368,10 +420,13 @@ func TestDoubt(t *testing.T) {
 			p.tick(at(d))
 		}
 	}
+
 	tick(0, time.Second)
 	if p.exists(at(time.Second)) {
 		t.Error("doubt was raised without a pause")
 	}
+
+	// No tick comes for two seconds.
 	if !p.exists(at(3 * time.Second)) {
 		t.Error("a pause that just ended was not detected")
 	}
@@ -383,6 +438,7 @@ func TestDoubt(t *testing.T) {
 	if p.exists(at(14 * time.Second)) {
 		t.Error("doubt never expired")
 	}
+
 	p.raise(at(14*time.Second), time.Second)
 	p.raise(at(14*time.Second), time.Millisecond)
 	if !p.exists(at(14500 * time.Millisecond)) {
@@ -394,8 +450,9 @@ func TestDoubt(t *testing.T) {
 		l := c.leader()
 		last := l.q.raft.LastIndex()
 		if _, err := l.q.ReadIndex(t.Context()); err != nil || l.q.raft.LastIndex() != last {
-			t.Fatalf("plain read: %v, last index from %d to %d", err, last, l.q.raft.LastIndex())
+			t.Fatalf("plain read: %v, last index from %d to %d, want no entry", err, last, l.q.raft.LastIndex())
 		}
+
 		l.q.doubt.raise(time.Now(), time.Second)
 		if _, err := l.q.ReadIndex(t.Context()); err != nil || l.q.raft.LastIndex() != last+1 {
 			t.Errorf("read in doubt: %v, last index from %d to %d, want a barrier", err, last, l.q.raft.LastIndex())
@@ -403,6 +460,7 @@ func TestDoubt(t *testing.T) {
 	})
 }
 
+// Lead runs its function only while the host leads, cancels it when leadership is lost, and restarts it if it fails.
 func TestLead(t *testing.T) {
 	simulate(t, "one run at a time, where leadership is", func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -429,6 +487,8 @@ func TestLead(t *testing.T) {
 				}
 			})
 		}
+
+		// Leadership moves five times.
 		for range 5 {
 			l := c.leader()
 			eventually(t, "the leader's work runs", func() bool { return running.Load() == 1 })
@@ -441,30 +501,38 @@ func TestLead(t *testing.T) {
 		if lost.Load() < 5 || runs.Load() < 6 {
 			t.Errorf("%d runs, %d of them lost leadership; want 6 and 5", runs.Load(), lost.Load())
 		}
+
 		cancel()
 		group.Wait()
 		if running.Load() != 0 {
-			t.Errorf("%d still run", running.Load())
+			t.Errorf("%d functions still run after Lead returned, want 0", running.Load())
 		}
 	})
+
 	simulate(t, "work that fails is begun again", func(t *testing.T) {
 		c := newCluster(t, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		var runs atomic.Int32
 		var group sync.WaitGroup
 		group.Go(func() {
-			_ = c.nodes[0].q.Lead(ctx, func(context.Context) error { runs.Add(1); return errors.New("broken") })
+			_ = c.nodes[0].q.Lead(ctx, func(context.Context) error {
+				runs.Add(1)
+				return errors.New("broken")
+			})
 		})
+
 		c.leader()
 		time.Sleep(10*leadRetry + leadRetry/2)
 		if got := runs.Load(); got < 9 || got > 12 {
 			t.Errorf("%d runs in 10 s, want about 10", got)
 		}
+
 		cancel()
 		group.Wait()
 	})
 }
 
+// A host joins as a non-voter, catches up and is promoted. Only the leader changes membership or hands over.
 func TestMembers(t *testing.T) {
 	simulate(t, "from one voter to three", func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -472,6 +540,7 @@ func TestMembers(t *testing.T) {
 		for i := range 100 {
 			c.propose("k", i)
 		}
+
 		for range 2 {
 			m := c.add()
 			m.start()
@@ -485,6 +554,8 @@ func TestMembers(t *testing.T) {
 				t.Errorf("a host that caught up has k=%q, want 99", got)
 			}
 		}
+
+		// Adding a voter as a non-voter does not demote it.
 		for _, m := range c.nodes[1:] {
 			for range 2 { // AddVoter is idempotent
 				if err := l.q.AddVoter(t.Context(), m.id); err != nil {
@@ -495,6 +566,7 @@ func TestMembers(t *testing.T) {
 				t.Fatalf("AddNonvoter of a voter: %v", err)
 			}
 		}
+
 		for _, m := range c.nodes {
 			eventually(t, "everyone knows three voters", func() bool {
 				servers, err := m.q.Servers()
@@ -507,23 +579,29 @@ func TestMembers(t *testing.T) {
 				return err == nil && voters == 3
 			})
 		}
+
 		if err := c.nodes[1].q.AddVoter(t.Context(), nodeID(9)); fleet.KindOf(err) != fleet.NotLeader {
 			t.Errorf("AddVoter on a follower: %v, want not leader", err)
 		}
+
+		// The two new voters are a majority.
 		l.crash()
 		c.propose("k", "without the first")
 	})
+
 	simulate(t, "a host that does not follow is not caught up", func(t *testing.T) {
 		c := newCluster(t, 1)
 		c.propose("k", 1)
 		m := c.add()
 		m.start()
+
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := c.leader().q.CaughtUp(ctx, m.id); fleet.KindOf(err) != fleet.Unavailable {
 			t.Errorf("CaughtUp: %v, want unavailable", err)
 		}
 	})
+
 	simulate(t, "transfer", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
@@ -534,12 +612,14 @@ func TestMembers(t *testing.T) {
 				}
 			}
 		}
+
 		if err := l.q.TransferLeadership(t.Context()); err != nil {
 			t.Fatalf("TransferLeadership: %v", err)
 		}
 		if next := c.leader(); next == l {
-			t.Error("the same host leads")
+			t.Error("the same host leads after the transfer, want another")
 		}
+
 		alone := newCluster(t, 1)
 		if err := alone.leader().q.TransferLeadership(t.Context()); fleet.KindOf(err) != fleet.NoQuorum {
 			t.Errorf("TransferLeadership of the only voter: %v, want no quorum", err)
@@ -547,6 +627,7 @@ func TestMembers(t *testing.T) {
 	})
 }
 
+// After the log is compacted, a new host catches up from a snapshot, and the leader restarts from its own.
 func TestSnapshots(t *testing.T) {
 	simulate(t, "a new host gets one, an old one starts from it", func(t *testing.T) {
 		c := newCluster(t, 1)
@@ -555,19 +636,22 @@ func TestSnapshots(t *testing.T) {
 			rc.SnapshotThreshold, rc.TrailingLogs, rc.SnapshotInterval = 20, 5, time.Second
 		}
 		c.nodes[0].start()
+
 		for i := range 100 {
 			c.propose(fmt.Sprint("k", i%7), i)
 			time.Sleep(100 * time.Millisecond)
 		}
 		l := c.leader()
 		if first, err := l.mem.FirstIndex(); err != nil || first < 50 {
-			t.Fatalf("the log starts at %d, %v: it was not compacted", first, err)
+			t.Fatalf("the log starts at %d, %v; want it compacted to at least 50", first, err)
 		}
+
 		m := c.add()
 		m.start()
 		testcheck.NoError(t, l.q.AddNonvoter(t.Context(), m.id, fleet.PublicKey{}))
 		testcheck.NoError(t, l.q.CaughtUp(t.Context(), m.id))
 		want := c.converge()
+
 		l.crash()
 		l.start()
 		c.leader()
@@ -618,6 +702,7 @@ func (f *faultyLogs) set(write, read func() error) {
 	f.write, f.read = write, read
 }
 
+// A leader whose store fails calls Fatal once, stops serving, and is replaced.
 func TestStoreFails(t *testing.T) {
 	setup := func(t *testing.T) (*cluster, *member, *faultyLogs) {
 		// Give every host a faulty store, because the test cannot choose which becomes the leader.
@@ -632,6 +717,8 @@ func TestStoreFails(t *testing.T) {
 		l := c.leader()
 		return c, l, l.logs.(*faultyLogs)
 	}
+
+	// check verifies that l has failed for good, and that another host leads within the limit.
 	check := func(t *testing.T, c *cluster, l *member, limit time.Duration) {
 		start := time.Now()
 		next := c.leader(l)
@@ -651,19 +738,24 @@ func TestStoreFails(t *testing.T) {
 			t.Error("the host with the failed store still answers reads")
 		}
 	}
+
 	simulate(t, "a write fails", func(t *testing.T) {
 		c, l, faults := setup(t)
+
 		faults.set(func() error { return errors.New("input/output error") }, nil)
 		if _, err := l.q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.Unknown {
 			t.Errorf("Propose: %v, want unknown outcome", err)
 		}
 		faults.set(nil, nil) // the store must stay failed even if the disk recovers
+
 		check(t, c, l, 10*time.Second)
 	})
+
 	simulate(t, "the disk hangs", func(t *testing.T) {
 		c, l, faults := setup(t)
 		goOn := make(chan struct{})
 		faults.set(func() error { <-goOn; return nil }, nil)
+
 		var group sync.WaitGroup
 		group.Go(func() {
 			if _, err := l.q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.Unknown {
@@ -672,6 +764,7 @@ func TestStoreFails(t *testing.T) {
 		})
 		check(t, c, l, 15*time.Second)
 		group.Wait()
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := l.q.Close(ctx); err == nil {
@@ -680,27 +773,29 @@ func TestStoreFails(t *testing.T) {
 		l.q = nil
 		close(goOn)
 	})
+
 	simulate(t, "an entry of a follower is damaged", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", 1)
 		c.converge()
 		l := c.leader()
-		victim := c.nodes[0]
-		if victim == l {
-			victim = c.nodes[1]
-		}
+		victim := c.followerOf(l)
+
+		// A changed term no longer matches the entry's checksum.
 		last, err := victim.mem.LastIndex()
 		testcheck.NoError(t, err)
 		var e raft.Log
 		testcheck.NoError(t, victim.mem.GetLog(last, &e))
 		e.Term++
 		testcheck.NoError(t, victim.mem.StoreLog(&e))
+
 		eventually(t, "the host finds the damage when it leads and has to send the entry", func() bool {
 			if now := c.leader(); now != victim {
 				_ = now.q.TransferLeadership(t.Context())
 			}
 			return len(victim.failed) > 0
 		})
+
 		check(t, c, victim, 10*time.Second)
 		select {
 		case err := <-victim.failed:
@@ -715,11 +810,14 @@ func TestStoreFails(t *testing.T) {
 	})
 }
 
+// A leader that cannot commit holds at most maxProposals entries, throttles the rest, and forgets them
+// all when it steps down.
 func TestThrottled(t *testing.T) {
 	simulate(t, "", func(t *testing.T) {
 		c := newCluster(t, 3)
 		l := c.leader()
 		c.net.Isolate(l.host)
+
 		var group sync.WaitGroup
 		var throttled, unknown, other atomic.Int32
 		for i := range maxProposals + 100 {
@@ -737,11 +835,12 @@ func TestThrottled(t *testing.T) {
 		}
 		group.Wait()
 		synctest.Wait()
+
 		if throttled.Load() != 100 || unknown.Load() != maxProposals {
 			t.Errorf("%d throttled, %d unknown, %d other; want 100 and %d", throttled.Load(), unknown.Load(), other.Load(), maxProposals)
 		}
 		if n, b := l.q.proposals.Load(), l.q.proposalBytes.Load(); n != 0 || b != 0 {
-			t.Errorf("counts left behind: %d proposals, %d bytes", n, b)
+			t.Errorf("%d proposals and %d bytes are still counted, want none", n, b)
 		}
 	})
 }
@@ -752,11 +851,13 @@ func TestClosed(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
 		q := l.q
+
 		for range 2 {
 			if err := q.Close(t.Context()); err != nil {
 				t.Errorf("Close: %v", err)
 			}
 		}
+
 		if _, err := q.Propose(t.Context(), set("k", 1)); err == nil {
 			t.Error("Propose after Close: no error")
 		}
@@ -784,6 +885,8 @@ func TestOutside(t *testing.T) {
 				other = m
 			}
 		}
+
+		// The isolated leader appends the removal, but cannot commit it.
 		c.net.Isolate(l.host)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -799,6 +902,7 @@ func TestOutside(t *testing.T) {
 		if err := <-removed; err == nil {
 			t.Error("removed by a leader without a majority")
 		}
+
 		c.net.HealAll()
 		l = c.leader()
 		testcheck.NoError(t, l.q.RemoveServer(t.Context(), other.id))

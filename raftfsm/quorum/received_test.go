@@ -44,6 +44,8 @@ func (f *forwardOnly) Restore(in io.ReadCloser) error {
 	return nil
 }
 
+// A snapshot from the leader that the state machine rejects must not stay on disk, even after a crash.
+// At the next start, the empty state machine would accept it.
 func TestReceivedSnapshot(t *testing.T) {
 	simulate(t, "is stored only if Restore accepts it", func(t *testing.T) {
 		network := memnet.New(1)
@@ -58,6 +60,8 @@ func TestReceivedSnapshot(t *testing.T) {
 					return host.DialContext(ctx, "tcp", "10.0.0.1:7790")
 				}}
 		}
+
+		// The test plays the leader.
 		sender := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: newStreamLayer(t.Context(), config(leader)), Timeout: time.Minute, Logger: newRaftLogger(log)})
 		defer sender.Close()
@@ -80,6 +84,7 @@ func TestReceivedSnapshot(t *testing.T) {
 		testcheck.NoError(t, Create(dir, false, self))
 		q, fsm := start(dir)
 		testcheck.NoError(t, send(10, `{"Values":{"version":"2"}}`))
+
 		fsm.restoring = func() { // what a crash during Restore would leave on disk
 			if err := errors.Join(os.RemoveAll(crashed), os.CopyFS(crashed, os.DirFS(dir))); err != nil {
 				t.Error(err)
@@ -87,16 +92,19 @@ func TestReceivedSnapshot(t *testing.T) {
 		}
 		for i := range uint64(keptSnapshots) { // enough to displace the accepted one
 			if err := send(20+i, `{"Values":{"version":"1"}}`); err == nil || !strings.Contains(err.Error(), "older than the known state") {
-				t.Errorf("sending an older state: %v", err)
+				t.Errorf("sending an older state: got %v, want it rejected as older", err)
 			}
 		}
 		testcheck.NoError(t, q.Close(t.Context()))
+
 		wantOnlyAccepted := func(when, dir string) {
-			if files, err := os.ReadDir(filepath.Join(dir, snapshotsDir)); err != nil || len(files) != 1 || !strings.HasPrefix(files[0].Name(), "1-10-") {
-				t.Errorf("%s: got the snapshots %v, %v", when, files, err)
+			files, err := os.ReadDir(filepath.Join(dir, snapshotsDir))
+			if err != nil || len(files) != 1 || !strings.HasPrefix(files[0].Name(), "1-10-") {
+				t.Errorf("%s: got the snapshots %v, %v; want only that of entry 10", when, files, err)
 			}
 		}
 		wantOnlyAccepted("after the rejection", dir)
+
 		for when, dir := range map[string]string{"after a restart": dir, "after a crash": crashed} {
 			q, fsm := start(dir)
 			if got := fsm.get("version"); got != "2" {
@@ -108,14 +116,19 @@ func TestReceivedSnapshot(t *testing.T) {
 	})
 }
 
+// A host whose snapshot cannot be read does not start, and reports why.
 func TestStartFromUnreadableSnapshot(t *testing.T) {
-	for snapshot, want := range map[string]string{"FLEETFSM\x7f": "written by a newer release", "not a snapshot": "not a snapshot: invalid header"} {
+	for snapshot, want := range map[string]string{
+		"FLEETFSM\x7f":   "written by a newer release",
+		"not a snapshot": "not a snapshot: invalid header",
+	} {
 		dir, self := filepath.Join(t.TempDir(), "quorum"), nodeID(1)
 		testcheck.NoError(t, Create(dir, false, self))
 		testcheck.NoError(t, addSnapshot(dir, self, 1, func(w io.Writer) error { _, err := io.WriteString(w, snapshot); return err }))
 		network := memnet.New(1)
 		l, err := network.Host("10.0.0.1").Listen("tcp", raftPort)
 		testcheck.NoError(t, err)
+
 		_, err = Open(Config{Dir: dir, Self: self, FSM: raftfsm.New(""), Listener: l, Logger: slog.New(slog.DiscardHandler)})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

@@ -32,23 +32,30 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 		return r
 	}
 	added := &entry.Address{Stamp: 1, Request: []byte("recovered=yes")}
+
+	// The first attempt fails on a full disk.
 	r := recovery()
 	before := r.Index
 	r.snaps = fullDisk{r.snaps}
 	if err := r.Run(newRegisters(), added, time.Now()); err == nil || !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
-		t.Fatalf("recovery on a full disk: %v", err)
+		t.Fatalf("recovery on a full disk: got %v, want %v", err, syscall.ENOSPC)
 	}
 	testcheck.NoError(t, r.Close())
+
 	r = recovery()
 	if r.Index != before {
-		t.Errorf("after a recovery that failed the store ends at entry %d, before at %d", r.Index, before)
+		t.Errorf("after a failed recovery the store ends at entry %d, want %d as before", r.Index, before)
 	}
+
+	// The second attempt adds exactly one entry.
 	fsm := newRegisters()
 	testcheck.NoError(t, r.Run(fsm, added, time.Now()))
 	testcheck.NoError(t, r.Close())
 	if fsm.get("recovered") != "yes" || fsm.Applied() != before+1 {
-		t.Errorf("recovered to %d without the entry; want %d", fsm.Applied(), before+1)
+		t.Errorf("recovered %q up to entry %d, want yes up to %d", fsm.get("recovered"), fsm.Applied(), before+1)
 	}
+
+	// The host then starts with the added entry and all its earlier state.
 	q, fsm, err := openDir(t, dir, nodeID(1))
 	testcheck.NoError(t, err)
 	defer closeQuorum(t, q)

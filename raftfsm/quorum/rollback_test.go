@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +16,8 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestMissing checks which differences in progress indicate a rolled-back store.
+// A store was rolled back if it lacks a term, a vote or an entry that the host is known to have had.
+// A later term excuses missing entries, because a newer leader may have truncated them.
 func TestMissing(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -27,14 +29,21 @@ func TestMissing(t *testing.T) {
 		{"all is there", mark{term: 5, ackTerm: 5, ack: 100, voteTerm: 5}, Standing{5, 100, 5}, ""},
 		{"more is there", mark{term: 5, ackTerm: 5, ack: 100, voteTerm: 5}, Standing{6, 300, 6}, ""},
 		{"an older term", mark{term: 5}, Standing{4, 900, 4}, "it had reached Raft term 5, but its store is at term 4"},
-		{"an older term, after nothing was acknowledged", mark{term: 5, ackTerm: 3, ack: 7}, Standing{4, 7, 4}, "it had reached Raft term 5"},
-		{"the term of the entry without it", mark{term: 5, ackTerm: 5, ack: 100}, Standing{5, 99, 5}, "it had acknowledged log entry 100 in term 5, but its store ends at entry 99"},
+		{
+			"an older term, after nothing was acknowledged", mark{term: 5, ackTerm: 3, ack: 7}, Standing{4, 7, 4},
+			"it had reached Raft term 5",
+		},
+		{
+			"the term of the entry without it", mark{term: 5, ackTerm: 5, ack: 100}, Standing{5, 99, 5},
+			"it had acknowledged log entry 100 in term 5, but its store ends at entry 99",
+		},
 		{"the term of the vote without it", mark{term: 5, voteTerm: 5}, Standing{5, 10, 4}, "it had voted in term 5"},
 		{"a newer leader took entries back", mark{term: 5, ackTerm: 5, ack: 100}, Standing{6, 50, 5}, ""},
 		{"it voted for another since", mark{term: 5, voteTerm: 5}, Standing{7, 10, 7}, ""},
 		{"an empty store", mark{term: 1, ackTerm: 1, ack: 1}, Standing{}, "it had reached Raft term 1"},
 	} {
 		got := test.mark.describeShortfall(test.store)
+
 		if (got == "") != (test.lacks == "") || !strings.HasPrefix(got, test.lacks) {
 			t.Errorf("%s: lacks %q, want %q", test.name, got, test.lacks)
 		}
@@ -47,28 +56,22 @@ func (m *member) copyStore() *raft.InmemStore {
 	to := raft.NewInmemStore()
 	for _, key := range []string{"CurrentTerm", string(keyVote)} {
 		if value, err := m.mem.Get([]byte(key)); err == nil {
-			if err := to.Set([]byte(key), append([]byte(nil), value...)); err != nil {
-				m.c.t.Fatal(err)
-			}
+			testcheck.NoError(m.c.t, to.Set([]byte(key), append([]byte(nil), value...)))
 		}
 	}
+
 	first, err1 := m.mem.FirstIndex()
 	last, err2 := m.mem.LastIndex()
-	if err := errors.Join(err1, err2); err != nil {
-		m.c.t.Fatal(err)
-	}
+	testcheck.NoError(m.c.t, errors.Join(err1, err2))
 	for i := first; i <= last && i > 0; i++ {
 		var l raft.Log
-		if err := m.mem.GetLog(i, &l); err != nil {
-			m.c.t.Fatal(err)
-		}
-		if err := to.StoreLog(&l); err != nil {
-			m.c.t.Fatal(err)
-		}
+		testcheck.NoError(m.c.t, m.mem.GetLog(i, &l))
+		testcheck.NoError(m.c.t, to.StoreLog(&l))
 	}
 	return to
 }
 
+// restore gives a host another store for its next start.
 func (m *member) restore(s *raft.InmemStore) { m.mem, m.logs, m.stable = s, s, s }
 
 // fenced waits until a host detects that its store was rolled back.
@@ -85,7 +88,7 @@ func (m *member) fenced(within time.Duration) error {
 
 // A voter that restarts with an older copy of its store is fenced, and no acknowledged entry is lost.
 func TestRollback(t *testing.T) {
-	check := func(t *testing.T, victim *member, wantErr string) {
+	wantFenced := func(t *testing.T, victim *member, wantErr string) {
 		t.Helper()
 		err := victim.fenced(10 * time.Second)
 		if fleet.KindOf(err) != fleet.Corrupt || !strings.Contains(err.Error(), wantErr) || fleet.HintOf(err) == "" {
@@ -93,22 +96,14 @@ func TestRollback(t *testing.T) {
 		}
 		victim.close(10 * time.Second)
 	}
-	follower := func(c *cluster) *member {
-		l := c.leader()
-		for _, m := range c.nodes {
-			if m != l {
-				return m
-			}
-		}
-		return nil
-	}
+
 	simulate(t, "a follower, and the leader dies", func(t *testing.T) {
 		// W is partitioned while L and V acknowledge entries. Then V is rolled back and L crashes. W
 		// and V must not elect a leader.
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
-		v := follower(c)
+		v := c.followerOf(c.leader())
 		l := c.leader()
 		old := v.copyStore()
 		var w *member
@@ -117,6 +112,7 @@ func TestRollback(t *testing.T) {
 				w = m
 			}
 		}
+
 		c.net.Cut(w.host, l.host)
 		c.net.Cut(w.host, v.host)
 		for i := range 100 {
@@ -124,22 +120,27 @@ func TestRollback(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		v.crash()
 		v.restore(old)
 		v.start()
-		check(t, v, "had acknowledged log entry")
+		wantFenced(t, v, "had acknowledged log entry")
+
 		l.crash()
 		c.net.HealAll()
 		time.Sleep(time.Minute)
 		if w.q.IsLeader() {
 			t.Error("a host that lacks acknowledged entries became the leader")
 		}
+
+		// With L back, the acknowledged entries are all there.
 		l.start()
 		c.propose("last", "1")
 		if got := c.converge()["k"]; got != "99" {
 			t.Errorf("k is %q, want 99", got)
 		}
 	})
+
 	simulate(t, "the leader", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
@@ -151,27 +152,33 @@ func TestRollback(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		l.crash()
 		l.restore(old)
 		c.leader()
 		l.start()
-		check(t, l, "older copy: according to")
+
+		wantFenced(t, l, "older copy: according to")
 		if got := c.converge()["k"]; got != "99" {
 			t.Errorf("k is %q, want 99", got)
 		}
 	})
+
 	simulate(t, "a whole fleet starts at once, and the log has the mark", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
-		v := follower(c)
+		v := c.followerOf(c.leader())
 		old := v.copyStore()
 		c.propose("k", "after")
 		c.converge()
+
 		noted, err := c.leader().q.Marks()
 		if err != nil || len(noted) != 3 {
 			t.Fatalf("marks %v, %v; want three", noted, err)
 		}
+
+		// No running host remembers what V acknowledged, so only the marks can reveal the rollback.
 		for _, m := range c.nodes {
 			m.crash()
 		}
@@ -187,14 +194,17 @@ func TestRollback(t *testing.T) {
 			}
 			m.start()
 		}
-		check(t, v, "had acknowledged log entry")
+
+		wantFenced(t, v, "had acknowledged log entry")
 		c.propose("k", "again")
 	})
+
 	simulate(t, "an emptied store of a voter waits for ever", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
-		v := follower(c)
+		v := c.followerOf(c.leader())
+
 		v.crash()
 		v.restore(raft.NewInmemStore())
 		v.start()
@@ -202,13 +212,15 @@ func TestRollback(t *testing.T) {
 			c.propose("k", i)
 			time.Sleep(5 * time.Second)
 		}
+
 		if why, since := v.q.PendingAdmission(); why == "" || since.IsZero() {
 			t.Error("a voter with a wiped store was admitted")
 		}
 		if last := v.q.Stats().LastIndex; last != 0 {
-			t.Errorf("the voter accepted entries up to %d", last)
+			t.Errorf("the voter accepted entries up to %d, want none", last)
 		}
 	})
+
 	simulate(t, "a fleet's only voter, with others that follow", func(t *testing.T) {
 		c := newCluster(t, 1)
 		l := c.leader()
@@ -220,22 +232,26 @@ func TestRollback(t *testing.T) {
 		}
 		c.propose("k", "1")
 		c.converge()
+
 		c.net.Cut(l.host, c.nodes[2].host) // the host must wait out askPatience, and is elected in the meantime
 		l.crash()
 		l.start()
 		c.propose("k", "2")
+
 		select {
 		case err := <-l.failed:
 			t.Errorf("wrongly fenced as rolled back: %v", err)
 		default:
 		}
 	})
-	simulate(t, "who was taken out and added anew has no past", func(t *testing.T) {
+
+	simulate(t, "a host that was removed and added again may start empty", func(t *testing.T) {
 		c := newCluster(t, 3)
 		for i := range 50 {
 			c.propose("k", i)
 		}
-		v := follower(c)
+
+		v := c.followerOf(c.leader())
 		v.crash()
 		l := c.leader()
 		testcheck.NoError(t, l.q.raft.RemoveServer(raft.ServerID(v.id), 0, 0).Error())
@@ -246,6 +262,7 @@ func TestRollback(t *testing.T) {
 		defer cancel()
 		testcheck.NoError(t, l.q.CaughtUp(ctx, v.id))
 		testcheck.NoError(t, l.q.AddVoter(t.Context(), v.id))
+
 		v.crash()
 		v.start()
 		c.propose("k", "last")
@@ -256,19 +273,23 @@ func TestRollback(t *testing.T) {
 			t.Errorf("still not admitted: %s", why)
 		}
 	})
-	simulate(t, "nobody said so at the start: its leader does not count it", func(t *testing.T) {
+
+	simulate(t, "a rollback that passes admission is detected by the leader", func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.propose("k", "before")
 		c.converge()
-		l, v := c.leader(), follower(c)
+		l := c.leader()
+		v := c.followerOf(l)
 		old := v.copyStore()
 		c.propose("k", "after")
 		c.converge()
+
 		v.crash()
 		v.restore(old)
 		l.up.Store(nil) // the leader keeps running but ignores rollback checks
 		v.start()
-		eventually(t, "the leader says who is behind", func() bool { return len(l.q.RolledBack()) == 1 && l.q.RolledBack()[0] == v.id })
+
+		eventually(t, "the leader reports the rolled-back host", func() bool { return slices.Equal(l.q.RolledBack(), []fleet.NodeID{v.id}) })
 		c.propose("k", "on")
 	})
 }
@@ -286,6 +307,7 @@ func TestColdStart(t *testing.T) {
 			for _, m := range c.nodes {
 				m.crash()
 			}
+
 			start := time.Now()
 			for _, m := range c.nodes[test.missing:] {
 				m.start()
@@ -296,6 +318,7 @@ func TestColdStart(t *testing.T) {
 			if took > test.within {
 				t.Errorf("a leader after %v, want within %v", took, test.within)
 			}
+
 			c.propose("k", 2)
 			if got := c.converge()["k"]; got != "2" {
 				t.Errorf("k is %q, want 2", got)
@@ -311,6 +334,7 @@ func TestNoFalseRollbackDetection(t *testing.T) {
 		c := newCluster(t, 3)
 		random := rand.New(rand.NewPCG(7, 8))
 		starts := 0
+
 		for i := range rounds {
 			victim := c.nodes[random.IntN(3)]
 			if l := c.leader(); random.IntN(2) == 0 {
@@ -319,6 +343,8 @@ func TestNoFalseRollbackDetection(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(random.IntN(200))*time.Millisecond)
 			_, _ = c.leader().q.Propose(ctx, set("k", i)) // its outcome may be unknown
 			cancel()
+
+			// The victim crashes, and sometimes all the others do too.
 			switch random.IntN(4) {
 			case 0:
 				c.net.Isolate(victim.host)
@@ -336,6 +362,7 @@ func TestNoFalseRollbackDetection(t *testing.T) {
 					}
 				}
 			}
+
 			time.Sleep(time.Duration(random.IntN(3000)) * time.Millisecond)
 			for _, m := range c.nodes {
 				if m.q == nil {
@@ -346,11 +373,12 @@ func TestNoFalseRollbackDetection(t *testing.T) {
 			for _, m := range c.nodes {
 				select {
 				case err := <-m.failed:
-					t.Fatalf("round %d: %s: %v", i, m.id, err)
+					t.Fatalf("round %d: %s failed with %v, want no failure", i, m.id, err)
 				default:
 				}
 			}
 		}
+
 		c.propose("k", "last")
 		if got := c.converge()["k"]; got != "last" {
 			t.Errorf("k is %q, want last", got)

@@ -105,8 +105,10 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
+// A store keeps its state across restarts, and only its owner can read it.
 func TestReopen(t *testing.T) {
 	dir, want := madeStore(t, 50)
+
 	for range 3 {
 		q, fsm, err := openDir(t, dir, nodeID(1))
 		testcheck.NoError(t, err)
@@ -116,6 +118,7 @@ func TestReopen(t *testing.T) {
 		}
 		closeQuorum(t, q)
 	}
+
 	for _, name := range []string{uuidFile, boltFile} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil || info.Mode().Perm() != 0o600 {
@@ -127,6 +130,7 @@ func TestReopen(t *testing.T) {
 	}
 }
 
+// Create makes a store once, despite leftovers of a crash. Open neither creates a store nor shares one.
 func TestCreate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "quorum")
 	if err := os.MkdirAll(filepath.Join(dir+".new", "left"), 0o700); err != nil { // left over from a crash
@@ -136,6 +140,8 @@ func TestCreate(t *testing.T) {
 	if err := Create(dir, false, nodeID(1)); fleet.KindOf(err) != fleet.Conflict {
 		t.Errorf("a second time: %v, want conflict", err)
 	}
+
+	// Without bootstrap, the host waits to be added to a cluster.
 	q, _, err := openDir(t, dir, nodeID(1))
 	testcheck.NoError(t, err)
 	if servers, err := q.Servers(); err != nil || len(servers) != 0 {
@@ -144,6 +150,7 @@ func TestCreate(t *testing.T) {
 	if _, err := q.Propose(t.Context(), set("k", 1)); fleet.KindOf(err) != fleet.NoQuorum {
 		t.Errorf("Propose without a quorum: %v, want no quorum", err)
 	}
+
 	if _, _, err := openDir(t, dir, nodeID(1)); fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "already running") {
 		t.Errorf("opened while it is open: %v, want conflict", err)
 	}
@@ -165,6 +172,8 @@ func TestDamage(t *testing.T) {
 	testcheck.NoError(t, Create(other, true, nodeID(2)))
 	twin := filepath.Join(t.TempDir(), "twin") // another store of the same host
 	testcheck.NoError(t, Create(twin, true, nodeID(1)))
+
+	// Ways to damage a copy of the store.
 	file := func(change func(b []byte) []byte) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			path := filepath.Join(dir, boltFile)
@@ -185,6 +194,7 @@ func TestDamage(t *testing.T) {
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
+
 	for _, test := range []struct {
 		name    string
 		do      func(t *testing.T, dir string)
@@ -202,6 +212,7 @@ func TestDamage(t *testing.T) {
 		{"both metas of zeros", zero(0, 2*page), "meta page 0"},
 		{"meta 1 is a copy of meta 0", file(func(b []byte) []byte { copy(b[page:2*page], b[:page]); return b }), "meta page 1"},
 		{"bit of the commit number", file(func(b []byte) []byte { b[16+48] ^= 2; return b }), "is corrupt"},
+
 		{"store.uuid missing", func(t *testing.T, dir string) { remove(t, dir, uuidFile) }, "store.uuid is missing"},
 		{"store.uuid empty", func(t *testing.T, dir string) {
 			testcheck.NoError(t, os.WriteFile(filepath.Join(dir, uuidFile), nil, 0o600))
@@ -218,6 +229,7 @@ func TestDamage(t *testing.T) {
 			testcheck.NoError(t, err)
 			testcheck.NoError(t, errors.Join(s.Set([]byte("x"), []byte("y")), s.Close()))
 		}, "belong to different stores"},
+
 		{"the log's beginning is gone and no snapshot has it", func(t *testing.T, dir string) {
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(1, 10) })
 		}, "starts at entry 11"},
@@ -247,6 +259,7 @@ func TestDamage(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			dir := copyDir(t, whole)
 			test.do(t, dir)
+
 			q, _, err := openDir(t, dir, nodeID(1))
 			if err == nil {
 				closeQuorum(t, q)
@@ -284,6 +297,41 @@ func change(t *testing.T, dir string, f func(*stores) error) {
 	testcheck.NoError(t, errors.Join(f(s), s.close()))
 }
 
+// randomDamage returns a damaged copy of a bbolt file, and a description of the damage. The eight
+// kinds of damage take turns.
+func randomDamage(random *rand.Rand, round int, intact []byte, inUse []int) (b []byte, what string, hitsLiveBit bool) {
+	b = bytes.Clone(intact)
+	page := os.Getpagesize()
+	pages := len(b) / page
+	switch round % 8 {
+	case 0, 1, 2:
+		at, bit := random.IntN(len(b)), random.IntN(8)
+		b[at] ^= 1 << bit
+		what = fmt.Sprintf("bit %d of byte %d (page %d, offset %d)", bit, at, at/page, at%page)
+	case 3: // the start of a page, which holds the header and elements
+		at := random.IntN(pages)*page + random.IntN(64)
+		b[at] ^= 1 << random.IntN(8)
+		what = fmt.Sprintf("byte %d (page %d, offset %d)", at, at/page, at%page)
+	case 4:
+		p := random.IntN(pages)
+		clear(b[p*page : (p+1)*page])
+		what = fmt.Sprintf("page %d of zeros", p)
+	case 5:
+		b = b[:random.IntN(len(b))]
+		what = fmt.Sprintf("cut to %d bytes", len(b))
+	case 6: // a bit in a page's live elements, keys or values
+		at := inUse[random.IntN(len(inUse))]
+		b[at] ^= 1 << random.IntN(8)
+		what = fmt.Sprintf("byte %d in use (page %d, offset %d)", at, at/page, at%page)
+		hitsLiveBit = true
+	case 7: // overwrite one page with another
+		from, to := random.IntN(pages), random.IntN(pages)
+		copy(b[to*page:(to+1)*page], intact[from*page:])
+		what = fmt.Sprintf("page %d in the place of page %d", from, to)
+	}
+	return b, what, hitsLiveBit
+}
+
 // TestRandomDamage flips bits and truncates at random. The store must either be rejected or,
 // if only unused bytes were hit, have unchanged contents.
 func TestRandomDamage(t *testing.T) {
@@ -293,6 +341,8 @@ func TestRandomDamage(t *testing.T) {
 	b, err := os.ReadFile(path)
 	testcheck.NoError(t, err)
 	b = b[:used(b)]
+
+	// content describes everything that Raft would read from a store, or is "" if the store is rejected.
 	content := func(dir string) string {
 		s, err := openStores(dir, nodeID(1), slog.New(slog.DiscardHandler))
 		if err != nil {
@@ -303,6 +353,7 @@ func TestRandomDamage(t *testing.T) {
 		}
 		logs, stable, _ := s.guarded(&guard{})
 		defer s.close()
+
 		var all strings.Builder
 		first, err1 := logs.FirstIndex()
 		last, err2 := logs.LastIndex()
@@ -317,44 +368,18 @@ func TestRandomDamage(t *testing.T) {
 		}
 		return all.String()
 	}
+
 	dir := copyDir(t, whole)
 	want := content(dir)
 	if want == "" {
 		t.Fatal("the intact store was rejected")
 	}
+
 	inUse := bytesInUse(t, b)
 	random := rand.New(rand.NewPCG(1, 2))
 	refused, harmless, harmlessInUse := 0, 0, 0
 	for i := range 500 {
-		damagedBytes := bytes.Clone(b)
-		what, inUseBit := "", false
-		switch i % 8 {
-		case 0, 1, 2:
-			at, bit := random.IntN(len(b)), random.IntN(8)
-			damagedBytes[at] ^= 1 << bit
-			what = fmt.Sprintf("bit %d of byte %d (page %d, offset %d)", bit, at, at/os.Getpagesize(), at%os.Getpagesize())
-		case 3: // the start of a page, which holds the header and elements
-			at := random.IntN(len(b)/os.Getpagesize())*os.Getpagesize() + random.IntN(64)
-			damagedBytes[at] ^= 1 << random.IntN(8)
-			what = fmt.Sprintf("byte %d (page %d, offset %d)", at, at/os.Getpagesize(), at%os.Getpagesize())
-		case 4:
-			p := random.IntN(len(b) / os.Getpagesize())
-			clear(damagedBytes[p*os.Getpagesize() : (p+1)*os.Getpagesize()])
-			what = fmt.Sprintf("page %d of zeros", p)
-		case 5:
-			n := random.IntN(len(b))
-			damagedBytes = damagedBytes[:n]
-			what = fmt.Sprintf("cut to %d bytes", n)
-		case 6: // a bit in a page's live elements, keys or values
-			at := inUse[random.IntN(len(inUse))]
-			damagedBytes[at] ^= 1 << random.IntN(8)
-			what = fmt.Sprintf("byte %d in use (page %d, offset %d)", at, at/os.Getpagesize(), at%os.Getpagesize())
-			inUseBit = true
-		case 7: // overwrite one page with another
-			from, to := random.IntN(len(b)/os.Getpagesize()), random.IntN(len(b)/os.Getpagesize())
-			copy(damagedBytes[to*os.Getpagesize():(to+1)*os.Getpagesize()], b[from*os.Getpagesize():])
-			what = fmt.Sprintf("page %d in the place of page %d", from, to)
-		}
+		damagedBytes, what, inUseBit := randomDamage(random, i, b, inUse)
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, boltFile), damagedBytes, 0o600))
 		switch got := content(dir); got {
 		case "":
@@ -369,6 +394,7 @@ func TestRandomDamage(t *testing.T) {
 			t.Errorf("%s: accepted with other content", what)
 		}
 	}
+
 	t.Logf("%d refused, %d in pages that are not in use, 0 of 500 accepted with other content", refused, harmless)
 	if refused < 250 || harmlessInUse > 5 {
 		t.Errorf("%d of 500 were rejected, and %d live bits had no effect: the test is too weak", refused, harmlessInUse)
@@ -386,6 +412,8 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 			places = append(places, at)
 		}
 	}
+
+	// A page header has its flags at offset 8, and the number of its elements at 10.
 	var walk func(id uint64)
 	walk = func(id uint64) {
 		at := int(id) * page
@@ -410,6 +438,7 @@ func bytesInUse(t *testing.T, b []byte) (places []int) {
 			add(at, end)
 		}
 	}
+
 	meta, err := readMeta(bytes.NewReader(b), 0, 0)
 	second, err2 := readMeta(bytes.NewReader(b), int64(meta.pageSize), 1)
 	testcheck.NoError(t, errors.Join(err, err2))
@@ -428,6 +457,8 @@ func TestSnapshotDamage(t *testing.T) {
 	q, _, err := openDir(t, dir, nodeID(1))
 	testcheck.NoError(t, err)
 	waitReady(t, q)
+
+	// Two snapshots, near entries 20 and 40, and a log that ends with k = 59.
 	for i := range 60 {
 		if _, err := q.Propose(t.Context(), set("k", i)); err != nil {
 			t.Fatal(err)
@@ -437,10 +468,12 @@ func TestSnapshotDamage(t *testing.T) {
 		}
 	}
 	closeQuorum(t, q)
-	metas, err := filepath.Glob(filepath.Join(dir, "snapshots", "*", "state.bin"))
-	if err != nil || len(metas) != 2 {
-		t.Fatalf("snapshots %v, %v; want two", metas, err)
+	snapshots, err := filepath.Glob(filepath.Join(dir, "snapshots", "*", "state.bin"))
+	if err != nil || len(snapshots) != 2 {
+		t.Fatalf("snapshots %v, %v; want two", snapshots, err)
 	}
+
+	older, newest := snapshots[0], snapshots[1]
 	spoil := func(t *testing.T, dir string, snapshot string) {
 		path := filepath.Join(dir, "snapshots", filepath.Base(filepath.Dir(snapshot)), "state.bin")
 		b, err := os.ReadFile(path)
@@ -451,40 +484,58 @@ func TestSnapshotDamage(t *testing.T) {
 	cutLog := func(t *testing.T, dir string, last uint64) {
 		change(t, dir, func(s *stores) error { return s.logs.DeleteRange(1, last) })
 	}
+
 	for _, test := range []struct {
 		name string
 		do   func(t *testing.T, dir string)
 		ok   bool
 	}{
-		{"the newest, with the log", func(t *testing.T, dir string) { spoil(t, dir, metas[1]) }, true},
-		{"both, with the log", func(t *testing.T, dir string) { spoil(t, dir, metas[0]); spoil(t, dir, metas[1]) }, false},
+		{"the newest, with the log", func(t *testing.T, dir string) { spoil(t, dir, newest) }, true},
+		{"both, with the log", func(t *testing.T, dir string) {
+			spoil(t, dir, older)
+			spoil(t, dir, newest)
+		}, false},
 		{"none, log cut to the newest", func(t *testing.T, dir string) { cutLog(t, dir, 40) }, true},
-		{"the newest, log cut to the older", func(t *testing.T, dir string) { spoil(t, dir, metas[1]); cutLog(t, dir, 20) }, true},
-		{"the newest, log cut to the newest", func(t *testing.T, dir string) { spoil(t, dir, metas[1]); cutLog(t, dir, 40) }, false},
+		{"the newest, log cut to the older", func(t *testing.T, dir string) {
+			spoil(t, dir, newest)
+			cutLog(t, dir, 20)
+		}, true},
+		{"the newest, log cut to the newest", func(t *testing.T, dir string) {
+			spoil(t, dir, newest)
+			cutLog(t, dir, 40)
+		}, false},
 		{"the newest, log ends before it", func(t *testing.T, dir string) { // as on a follower that received the snapshot from the leader
-			spoil(t, dir, metas[1])
+			spoil(t, dir, newest)
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(30, 1000) })
 		}, false},
-		{"what the newest says of itself, log ends before it", func(t *testing.T, dir string) {
-			remove(t, dir, filepath.Join("snapshots", filepath.Base(filepath.Dir(metas[1])), "meta.json"))
+		{"the newest has no metadata, log ends before it", func(t *testing.T, dir string) {
+			remove(t, dir, filepath.Join("snapshots", filepath.Base(filepath.Dir(newest)), "meta.json"))
 			change(t, dir, func(s *stores) error { return s.logs.DeleteRange(30, 1000) })
 		}, false},
-		{"the newest says that it holds more", func(t *testing.T, dir string) {
-			path := filepath.Join(dir, "snapshots", filepath.Base(filepath.Dir(metas[1])), "meta.json")
+		{"the newest claims a later index", func(t *testing.T, dir string) {
+			path := filepath.Join(dir, "snapshots", filepath.Base(filepath.Dir(newest)), "meta.json")
 			b, err := os.ReadFile(path)
 			testcheck.NoError(t, err)
 			more := regexp.MustCompile(`"Index":4`).ReplaceAll(b, []byte(`"Index":5`))
-			if err := os.WriteFile(path, more, 0o600); err != nil || bytes.Equal(more, b) {
-				t.Fatalf("%s: %v", b, err)
+			if bytes.Equal(more, b) {
+				t.Fatalf("the metadata is %s, want an index that starts with 4", b)
 			}
+			testcheck.NoError(t, os.WriteFile(path, more, 0o600))
 		}, false},
-		{"all gone, log cut", func(t *testing.T, dir string) { remove(t, dir, "snapshots"); cutLog(t, dir, 40) }, false},
+		{"all gone, log cut", func(t *testing.T, dir string) {
+			remove(t, dir, "snapshots")
+			cutLog(t, dir, 40)
+		}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := copyDir(t, dir)
 			test.do(t, dir)
+
 			q, fsm, err := openDir(t, dir, nodeID(1))
-			if test.ok != (err == nil) || err != nil && fleet.KindOf(err) != fleet.Corrupt {
+			if err != nil && fleet.KindOf(err) != fleet.Corrupt {
+				t.Errorf("Open: %v, want Corrupt if it is rejected", err)
+			}
+			if test.ok != (err == nil) {
 				t.Errorf("Open: %v, want it accepted: %v", err, test.ok)
 			}
 			if err == nil {
@@ -504,9 +555,11 @@ func TestUnfinishedSnapshots(t *testing.T) {
 	left := filepath.Join(dir, "snapshots", "2-7-1700000000000.tmp")
 	testcheck.NoError(t, os.MkdirAll(left, 0o700))
 	testcheck.NoError(t, os.WriteFile(filepath.Join(left, "state.bin"), make([]byte, 1<<10), 0o600))
+
 	q, fsm, err := openDir(t, dir, nodeID(1))
 	testcheck.NoError(t, err)
 	waitReady(t, q)
+
 	if got := fmt.Sprint(fsm.all()); got != want {
 		t.Errorf("state %s, want %s", got, want)
 	}
@@ -523,6 +576,7 @@ func TestCheckBolt(t *testing.T) {
 	s, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true,
 		BoltOptions: &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
 	testcheck.NoError(t, err)
+
 	random := rand.New(rand.NewPCG(3, 4))
 	next, first := uint64(1), uint64(1)
 	for round := range 400 {
@@ -537,6 +591,7 @@ func TestCheckBolt(t *testing.T) {
 		}
 		testcheck.NoError(t, s.StoreLogs(logs))
 		testcheck.NoError(t, s.Set([]byte("CurrentTerm"), binary.BigEndian.AppendUint64(nil, uint64(round))))
+
 		switch random.IntN(6) {
 		case 0: // compaction
 			to := first + uint64(random.IntN(int(next-first)+1))
@@ -547,9 +602,10 @@ func TestCheckBolt(t *testing.T) {
 			testcheck.NoError(t, s.DeleteRange(from, next))
 			next = from
 		}
+
 		if round%20 == 0 || round < 20 {
 			if err := checkBolt(path); err != nil {
-				t.Fatalf("round %d: %v", round, err)
+				t.Fatalf("round %d: got %v, want the file accepted", round, err)
 			}
 		}
 	}
@@ -571,10 +627,12 @@ func FuzzBolt(f *testing.F) {
 	testcheck.NoError(f, err)
 	b = b[:used(b)]
 	testcheck.NoError(f, checkBoltData(bytes.NewReader(b), int64(len(b))))
+
 	f.Add(uint32(0), []byte{0}, uint32(0), true)
 	f.Add(uint32(1024+16+16), []byte{9}, uint32(0), true) // the root of meta page 1
 	f.Add(uint32(3*1024), []byte{0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 255, 255, 255}, uint32(0), false)
 	f.Add(uint32(0), []byte{}, uint32(777), false)
+
 	// Fuzz patches to a file, because the fuzzer is slow with file-sized inputs.
 	f.Fuzz(func(t *testing.T, at uint32, patch []byte, cut uint32, repair bool) {
 		b := bytes.Clone(b)
@@ -605,6 +663,8 @@ func TestRequestLimit(t *testing.T) {
 	}{{"append entries", 0, maxRequest}, {"vote", 1, maxRequest}, {"unknown", 77, maxRequest}} {
 		ours, theirs := net.Pipe()
 		c := &streamConn{Conn: ours, layer: &streamLayer{}, accepted: true}
+
+		// The peer sends an endless request.
 		go func() {
 			block := make([]byte, 1<<20)
 			for i := range block {
@@ -616,6 +676,7 @@ func TestRequestLimit(t *testing.T) {
 				}
 			}
 		}()
+
 		got, err := io.Copy(io.Discard, struct{ io.Reader }{c})
 		if err == nil || got > test.limit {
 			t.Errorf("%s: read %d bytes, %v; want an error within %d", test.name, got, err, test.limit)
@@ -628,10 +689,12 @@ func TestRequestLimit(t *testing.T) {
 // The error for a full disk includes a hint.
 func TestStoreError(t *testing.T) {
 	full := storeError("", fmt.Errorf("write log entries: %w", &fs.PathError{Op: "write", Path: "raft.db", Err: syscall.ENOSPC}))
-	if want := "quorum store: write log entries: write raft.db: "; !strings.HasPrefix(full.Error(), want) || !strings.Contains(fleet.HintOf(full), "free some space") {
-		t.Errorf("got %q with %q", full, fleet.HintOf(full))
+	const want = "quorum store: write log entries: write raft.db: "
+	if !strings.HasPrefix(full.Error(), want) || !strings.Contains(fleet.HintOf(full), "free some space") {
+		t.Errorf("got %q with the hint %q, want %q and a hint to free some space", full, fleet.HintOf(full), want)
 	}
+
 	if err := storeError("", errors.New("torn")); err.Error() != "quorum store: torn" || fleet.HintOf(err) != "" {
-		t.Errorf("got %q with %q", err, fleet.HintOf(err))
+		t.Errorf("got %q with the hint %q, want only the prefix added", err, fleet.HintOf(err))
 	}
 }
