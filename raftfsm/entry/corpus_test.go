@@ -15,6 +15,7 @@ func TestCorpus(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no corpus: %v", err)
 	}
+
 	kept := map[Kind]bool{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -27,6 +28,7 @@ func TestCorpus(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", file, err)
 			}
+
 			body, err := Decode(b)
 			if err != nil {
 				t.Errorf("%s: %s: %v", file, name, err)
@@ -38,6 +40,7 @@ func TestCorpus(t *testing.T) {
 			}
 		}
 	}
+
 	for kind := range kinds {
 		if !kept[kind] {
 			t.Errorf("no corpus has a %s: scripts/upgrade/corpus.sh unreleased", kind)

@@ -104,6 +104,17 @@ func samples() []Body {
 	}
 }
 
+// sample returns the sample of one kind of entry.
+func sample[B Body]() B {
+	for _, body := range samples() {
+		if b, ok := body.(B); ok {
+			return b
+		}
+	}
+	panic(fmt.Sprintf("no sample of %T", *new(B)))
+}
+
+// Every kind has a valid sample, which decodes and encodes to the same bytes again.
 func TestEveryKindIsDecoded(t *testing.T) {
 	seen := map[Kind]bool{}
 	for _, body := range samples() {
@@ -111,17 +122,19 @@ func TestEveryKindIsDecoded(t *testing.T) {
 		if err := body.Check(); err != nil {
 			t.Errorf("%s: Check: %v", body.Kind(), err)
 		}
+
 		b, err := Encode(body)
 		testcheck.NoError(t, err)
 		got, err := Decode(b)
 		if err != nil {
-			t.Errorf("%s: %v", body.Kind(), err)
+			t.Errorf("%s: Decode: %v", body.Kind(), err)
 			continue
 		}
 		if again, err := Encode(got); err != nil || !bytes.Equal(again, b) {
-			t.Errorf("%s: decoded and encoded again it is another entry (%v)", body.Kind(), err)
+			t.Errorf("%s: encoded again as %x, %v; want %x", body.Kind(), again, err, b)
 		}
 	}
+
 	for k := range kinds {
 		if !seen[k] {
 			t.Errorf("no sample of %s", k)
@@ -144,6 +157,7 @@ func TestGolden(t *testing.T) {
 		}
 		testcheck.NoError(t, os.WriteFile(path, []byte(out.String()), 0o644))
 	}
+
 	file, err := os.Open(path)
 	testcheck.NoError(t, err)
 	defer file.Close()
@@ -154,6 +168,7 @@ func TestGolden(t *testing.T) {
 		testcheck.NoError(t, err)
 		golden[name] = b
 	}
+
 	for _, body := range samples() {
 		b, err := Encode(body)
 		testcheck.NoError(t, err)
@@ -163,8 +178,9 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// Whatever this release cannot decode exactly is ErrUnknown, because a later release may have written it.
 func TestDecodeRefuses(t *testing.T) {
-	mint, err := Encode(samples()[8])
+	mint, err := Encode(sample[*Mint]())
 	testcheck.NoError(t, err)
 	with := func(i int, v byte) []byte {
 		b := bytes.Clone(mint)
@@ -172,21 +188,22 @@ func TestDecodeRefuses(t *testing.T) {
 		return b
 	}
 	extra := append([]byte{Version, byte(KindExpire)}, wire.MustMarshal(map[string]any{"s": 1, "c": "x", "a": 1, "new": true})...)
+
 	for name, b := range map[string][]byte{
-		"nothing":             nil,
-		"only a version":      {Version},
-		"version 0":           with(0, 0),
-		"version 2":           with(0, 2),
-		"kind 0":              with(1, 0),
-		"kind 99":             with(1, 99),
-		"kind 255":            with(1, 255),
-		"no body":             mint[:2],
-		"cut body":            mint[:len(mint)-1],
-		"bytes after it":      append(bytes.Clone(mint), 0xc0),
-		"body of another":     with(1, byte(KindTrust)),
-		"a field of tomorrow": extra,
-		"too large":           append([]byte{Version, byte(KindGenesis)}, make([]byte, MaxSize)...),
-		"allocation bomb":     {Version, byte(KindResults), 0x81, 0xa1, 'r', 0xdd, 0xff, 0xff, 0xff, 0xff},
+		"nothing":          nil,
+		"only a version":   {Version},
+		"version 0":        with(0, 0),
+		"version 2":        with(0, 2),
+		"kind 0":           with(1, 0),
+		"kind 99":          with(1, 99),
+		"kind 255":         with(1, 255),
+		"no body":          mint[:2],
+		"cut body":         mint[:len(mint)-1],
+		"bytes after it":   append(bytes.Clone(mint), 0xc0),
+		"body of another":  with(1, byte(KindTrust)),
+		"an unknown field": extra,
+		"too large":        append([]byte{Version, byte(KindGenesis)}, make([]byte, MaxSize)...),
+		"allocation bomb":  {Version, byte(KindResults), 0x81, 0xa1, 'r', 0xdd, 0xff, 0xff, 0xff, 0xff},
 	} {
 		t.Run(name, func(t *testing.T) {
 			body, err := Decode(b)
@@ -214,27 +231,41 @@ func TestKinds(t *testing.T) {
 		"PutTarget": KindPutTarget, "DeleteTarget": KindDeleteTarget, "ScheduleBackup": KindScheduleBackup,
 	} {
 		if k, ok := KindOf(operation); !ok || k != want || k.Operation() != operation {
-			t.Errorf("KindOf(%q) = %v, %v", operation, k, ok)
+			t.Errorf("KindOf(%q) = %v, %v; want %v, with the same operation", operation, k, ok, want)
 		}
 	}
 	for _, operation := range []string{"", "Mint", "sendcommand", "Enrol"} {
 		if k, ok := KindOf(operation); ok {
-			t.Errorf("KindOf(%q) = %v", operation, k)
+			t.Errorf("KindOf(%q) = %v; want no kind", operation, k)
 		}
 	}
 }
 
+// Check rejects an entry that is malformed or exceeds a limit, without looking at any state.
 func TestCheckRefuses(t *testing.T) {
 	rows := func(edit func([]fleet.Invocation)) Body {
-		e := samples()[9].(*Results)
+		e := sample[*Results]()
 		edit(e.Rows)
 		return e
 	}
 	auth := func(edit func(*SendCommand)) Body {
-		e := samples()[7].(*SendCommand)
+		e := sample[*SendCommand]()
 		edit(e)
 		return e
 	}
+
+	// These values are valid except for their length.
+	var tooManyAnswers []Said
+	for i := range uint32(MaxSaid + 1) {
+		tooManyAnswers = append(tooManyAnswers, Said{i, "a"})
+	}
+	var tooManyIndexes []uint32
+	for i := range uint32(MaxReleased + 1) {
+		tooManyIndexes = append(tooManyIndexes, i)
+	}
+	longCondition := Note{Condition: strings.Repeat("a", MaxConditionKey+1)}
+	tooManyFailures := fleet.Delivery{Failures: make([]fleet.DeliveryFailure, KeptFailures+1)}
+
 	for name, body := range map[string]Body{
 		"genesis without payload":     &Genesis{},
 		"trust without stamp":         &Trust{Trust: []byte("x")},
@@ -246,8 +277,8 @@ func TestCheckRefuses(t *testing.T) {
 		"tags with an ID":             &AddTags{authority(testID)},
 		"join request too large":      &Enrol{Stamp: testStamp, Request: make([]byte, maxNodeRequest+1)},
 		"address without request":     &Address{Stamp: testStamp},
-		"farewell without request":    &Leave{Stamp: testStamp},
-		"farewell too large":          &Leave{Stamp: testStamp, Request: make([]byte, maxNodeRequest+1)},
+		"leave without request":       &Leave{Stamp: testStamp},
+		"leave too large":             &Leave{Stamp: testStamp, Request: make([]byte, maxNodeRequest+1)},
 		"target with an ID":           &PutTarget{authority(testID)},
 		"removed target with an ID":   &DeleteTarget{authority(testID)},
 		"schedule with an ID":         &ScheduleBackup{authority(testID)},
@@ -259,8 +290,8 @@ func TestCheckRefuses(t *testing.T) {
 		"long client address":         auth(func(e *SendCommand) { e.Source = strings.Repeat("1", MaxSource+1) }),
 		"no notes":                    &Notes{Stamp: testStamp, Voter: "mi-00000000000000001"},
 		"notes of no voter":           &Notes{Stamp: testStamp, Notes: make([]Note, 1)},
-		"long condition":              &Notes{Stamp: testStamp, Voter: "mi-00000000000000001", Notes: []Note{{Condition: strings.Repeat("a", MaxConditionKey+1)}}},
-		"too many failures":           &Delivered{Stamp: testStamp, Delivery: fleet.Delivery{Failures: make([]fleet.DeliveryFailure, KeptFailures+1)}},
+		"long condition":              &Notes{Stamp: testStamp, Voter: "mi-00000000000000001", Notes: []Note{longCondition}},
+		"too many failures":           &Delivered{Stamp: testStamp, Delivery: tooManyFailures},
 		"negative stamp":              auth(func(e *SendCommand) { e.Stamp = -1 }),
 		"no document":                 auth(func(e *SendCommand) { e.Document = nil }),
 		"document too large":          auth(func(e *SendCommand) { e.Document = make([]byte, MaxDocument+1) }),
@@ -273,7 +304,7 @@ func TestCheckRefuses(t *testing.T) {
 		"an answer twice":             &Expire{Stamp: testStamp, Command: testCommand, Said: []Said{{1, "a"}, {1, "b"}}},
 		"an empty answer":             &Expire{Stamp: testStamp, Command: testCommand, Said: []Said{{1, ""}}},
 		"a long answer":               &Expire{Stamp: testStamp, Command: testCommand, Said: []Said{{1, strings.Repeat("a", MaxSaidText+1)}}},
-		"too many answers":            &Expire{Stamp: testStamp, Command: testCommand, Said: make([]Said, MaxSaid+1)},
+		"too many answers":            &Expire{Stamp: testStamp, Command: testCommand, Said: tooManyAnswers},
 		"no rows":                     &Results{Stamp: testStamp, Command: testCommand},
 		"rows out of order":           rows(func(r []fleet.Invocation) { r[1].Index = 299 }),
 		"a row twice":                 rows(func(r []fleet.Invocation) { r[1].Index = 300 }),
@@ -298,7 +329,7 @@ func TestCheckRefuses(t *testing.T) {
 		"release of nobody":           &Release{Stamp: testStamp, Command: testCommand},
 		"release of one twice":        &Release{Stamp: testStamp, Command: testCommand, Indexes: []uint32{1, 1}},
 		"release out of order":        &Release{Stamp: testStamp, Command: testCommand, Indexes: []uint32{2, 1}},
-		"release of too many":         &Release{Stamp: testStamp, Command: testCommand, Indexes: make([]uint32, MaxReleased+1)},
+		"release of too many":         &Release{Stamp: testStamp, Command: testCommand, Indexes: tooManyIndexes},
 		"too many rows": &Results{Stamp: testStamp, Command: testCommand,
 			Rows: make([]fleet.Invocation, fleet.ShardSize+1)},
 	} {
@@ -311,12 +342,14 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
+// FuzzDecode checks that any input is either ErrUnknown, or an entry that can be checked, encoded and decoded again.
 func FuzzDecode(f *testing.F) {
 	for _, body := range samples() {
 		b, err := Encode(body)
 		testcheck.NoError(f, err)
 		f.Add(b)
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		body, err := Decode(b)
 		if err != nil {
@@ -329,6 +362,7 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("kind %d was decoded as %s", b[1], body.Kind())
 		}
 		_ = body.Check()
+
 		again, err := Encode(body)
 		if err != nil {
 			// The input may use a more compact encoding than ours.

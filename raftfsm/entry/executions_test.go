@@ -64,6 +64,7 @@ func FuzzParseDerived(f *testing.F) {
 	})
 }
 
+// FuzzParseSignal checks that an accepted signal has exactly one subject: a name, a content or an execution.
 func FuzzParseSignal(f *testing.F) {
 	for request, valid := range map[string]bool{
 		`{"Action":"Start","Type":"Window","Name":"nightly","IgnoreFreeze":true}`:                true,
@@ -80,10 +81,11 @@ func FuzzParseSignal(f *testing.F) {
 		`{"Action":"Stop","ExecutionId":"6f1d2c3b"}`:                                             false,
 	} {
 		if _, err := ParseSignal([]byte(request)); (err == nil) != valid {
-			f.Errorf("%s: %v", request, err)
+			f.Errorf("%s: got %v, want accepted: %v", request, err, valid)
 		}
 		f.Add([]byte(request))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		req, err := ParseSignal(b)
 		if err == nil && min(len(req.Name), 1)+min(len(req.Content), 1)+min(len(req.ExecutionId), 1) != 1 {

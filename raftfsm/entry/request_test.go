@@ -90,6 +90,7 @@ func many(n int, format string) string {
 	return "[" + strings.Join(out, ",") + "]"
 }
 
+// Each request is accepted, or refused with the code that SSM uses for that mistake.
 func TestRequests(t *testing.T) {
 	const node = `"mi-0123456789abcdef0"`
 	for _, c := range []struct {
@@ -293,12 +294,13 @@ func TestRequests(t *testing.T) {
 			_, err := parsers[c.operation]([]byte(c.request))
 			if c.code == "" {
 				if err != nil {
-					t.Errorf("refused: %v", err)
+					t.Errorf("got %v, want it accepted", err)
 				}
 				return
 			}
+
 			var e *fleet.Error
-			if !errors.As(err, &e) || e.Code != c.code || e.Kind != fleet.Invalid && e.Kind != fleet.TooLarge {
+			if !errors.As(err, &e) || e.Code != c.code || (e.Kind != fleet.Invalid && e.Kind != fleet.TooLarge) {
 				t.Errorf("error %v (%+v); want the code %s", err, e, c.code)
 			}
 		})
@@ -365,6 +367,7 @@ func FuzzRequests(f *testing.F) {
 	f.Add("DeleteOperator", []byte(object("Name", `"eve"`)))
 	f.Add("SendCommand", []byte(command("Parameters", `{"commands":["true"]}`)))
 	f.Add("CancelCommand", []byte(object("CommandId", `"`+testID+`"`, "InstanceIds", `["mi-0123456789abcdef0"]`)))
+
 	f.Fuzz(func(t *testing.T, operation string, b []byte) {
 		parse, ok := parsers[operation]
 		if !ok {
@@ -373,10 +376,11 @@ func FuzzRequests(f *testing.F) {
 		req, err := parse(b)
 		if err != nil {
 			if k := fleet.KindOf(err); k != fleet.Invalid && k != fleet.TooLarge {
-				t.Fatalf("kind %s: %v", k, err)
+				t.Fatalf("got %v of kind %s, want Invalid or TooLarge", err, k)
 			}
 			return
 		}
+
 		again, err := json.Marshal(req)
 		testcheck.NoError(t, err)
 		if len(again) > MaxRequest {

@@ -37,10 +37,11 @@ func TestHistoryGolden(t *testing.T) {
 	}
 	back, err := ParseHistory(b, c)
 	if err != nil || !bytes.Equal(EncodeHistory(c, back), b) {
-		t.Errorf("it comes back as %+v, %v", back, err)
+		t.Errorf("parsed as %+v, %v; want %+v", back, err, rows)
 	}
 }
 
+// A history must have exactly the final rows of its command's attempt, in order and within the size limits.
 func TestParseHistoryRefuses(t *testing.T) {
 	c, rows := sealedCommand()
 	b := EncodeHistory(c, rows)
@@ -51,6 +52,7 @@ func TestParseHistoryRefuses(t *testing.T) {
 	}
 	other := *c
 	other.Attempt = 2
+
 	for name, bad := range map[string]struct {
 		b    []byte
 		kind fleet.Kind

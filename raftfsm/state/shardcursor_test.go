@@ -7,6 +7,7 @@ import (
 	"fleet/node/fleet"
 )
 
+// A cursor yields only the shards that changed since it last advanced.
 func TestShardCursor(t *testing.T) {
 	s := New()
 	c := &fleet.Command{ID: "c", Targets: make([]fleet.NodeID, fleet.ShardSize+1)}

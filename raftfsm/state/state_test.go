@@ -61,6 +61,7 @@ func TestEmpty(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
+// Nodes are listed by ID, and found by their key or by a name that several can share.
 func TestNodes(t *testing.T) {
 	s := New()
 	write(s, func(txn *Txn) {
@@ -71,21 +72,23 @@ func TestNodes(t *testing.T) {
 			t.Error("a transaction does not see what it wrote")
 		}
 	})
+
 	var names []string
 	for _, n := range s.Nodes() {
 		names = append(names, n.Name)
 	}
 	if got := strings.Join(names, " "); got != "web web web2" {
-		t.Errorf("Nodes = %s", got)
+		t.Errorf("Nodes = %s; want web web web2", got)
 	}
+
 	if byName := s.NodesByName("web"); len(byName) != 2 || byName[0].ID > byName[1].ID {
-		t.Errorf("NodesByName = %v", byName)
+		t.Errorf("NodesByName = %v; want two nodes, sorted by ID", byName)
 	}
 	if n := s.NodeByKey(fleet.PublicKey{2}); n == nil || n.ID != node(2, "", nil).ID {
-		t.Errorf("NodeByKey = %v", n)
+		t.Errorf("NodeByKey = %v; want node 2", n)
 	}
 	if n := s.NodeByKey(fleet.PublicKey{9}); n != nil {
-		t.Errorf("NodeByKey of no node = %v", n)
+		t.Errorf("NodeByKey of an unknown key = %v; want nil", n)
 	}
 }
 
@@ -95,14 +98,15 @@ func TestOperators(t *testing.T) {
 	write(s, func(txn *Txn) { txn.PutOperator(&fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{a, b}}) })
 	for _, key := range []fleet.PublicKey{a, b} {
 		if o := s.OperatorByKey(key.ID()); o == nil || o.Name != "ada" {
-			t.Errorf("OperatorByKey(%s) = %v", key.ID(), o)
+			t.Errorf("OperatorByKey(%s) = %v; want ada", key.ID(), o)
 		}
 	}
 	if o := s.OperatorByKey(fleet.PublicKey{3}.ID()); o != nil {
-		t.Errorf("OperatorByKey of no operator = %v", o)
+		t.Errorf("OperatorByKey of an unknown key = %v; want nil", o)
 	}
 }
 
+// Commands are listed newest first, a page at a time. The list of open commands follows their changes.
 func TestCommandsPage(t *testing.T) {
 	s := New()
 	// Equal timestamps are ordered by ID. Negative timestamps must not wrap.
@@ -116,6 +120,8 @@ func TestCommandsPage(t *testing.T) {
 			txn.PutCommand(c)
 		}
 	})
+
+	// ids returns the numbers of commands, which are the last part of their IDs.
 	ids := func(cs []*fleet.Command) (out []int) {
 		for _, c := range cs {
 			var n int
@@ -124,6 +130,7 @@ func TestCommandsPage(t *testing.T) {
 		}
 		return out
 	}
+
 	for _, c := range []struct {
 		limit  int
 		before fleet.CommandID
@@ -140,6 +147,7 @@ func TestCommandsPage(t *testing.T) {
 			t.Errorf("Commands(%d, %q) = %v; want %v", c.limit, c.before, got, c.want)
 		}
 	}
+
 	if got := ids(s.OpenCommands()); !slices.Equal(got, []int{1, 3, 5}) {
 		t.Errorf("OpenCommands = %v; want 1, 3, 5", got)
 	}
@@ -153,6 +161,7 @@ func TestCommandsPage(t *testing.T) {
 	}
 }
 
+// Of a command's three shards, only the last is stored. The rows of the others read as Pending.
 func TestInvocations(t *testing.T) {
 	s := New()
 	c := command(1, 1, 600)
@@ -161,6 +170,7 @@ func TestInvocations(t *testing.T) {
 		shard.Rows = append(shard.Rows, fleet.Invocation{Index: uint32(i), State: fleet.Success})
 	}
 	write(s, func(txn *Txn) { txn.PutCommand(c); txn.PutShard(shard) })
+
 	rows := s.Invocations(c.ID)
 	if len(rows) != 600 {
 		t.Fatalf("%d rows; want 600", len(rows))
@@ -170,13 +180,15 @@ func TestInvocations(t *testing.T) {
 		if i >= 512 {
 			want = fleet.Success
 		}
-		if int(r.Index) != i || r.State != want || r.State == fleet.Pending && r.Code != -1 {
-			t.Errorf("row %d is %+v", i, r)
+		if int(r.Index) != i || r.State != want || (r.State == fleet.Pending && r.Code != -1) {
+			t.Errorf("row %d is %+v; want %s, with the code -1 if it is pending", i, r, want)
 		}
 		if one := s.Invocation(c.ID, uint32(i)); one == nil || one.State != want {
-			t.Errorf("Invocation(%d) = %v", i, one)
+			t.Errorf("Invocation(%d) = %v; want %s", i, one, want)
 		}
 	}
+
+	// Nothing exists beyond the last target.
 	for _, index := range []uint32{600, 767, 768, 1 << 31, 1<<32 - 1} {
 		if r := s.Invocation(c.ID, index); r != nil {
 			t.Errorf("Invocation(%d) = %v; want none", index, r)
@@ -187,6 +199,7 @@ func TestInvocations(t *testing.T) {
 			t.Errorf("shard %d has %d rows; want %d", n, got, want)
 		}
 	}
+
 	if i, ok := TargetIndex(c, c.Targets[300]); !ok || i != 300 {
 		t.Errorf("TargetIndex = %d, %v; want 300", i, ok)
 	}
@@ -195,6 +208,7 @@ func TestInvocations(t *testing.T) {
 	}
 }
 
+// A watch fires only for a committed change to what it watches, even if it was taken from a snapshot.
 func TestWatches(t *testing.T) {
 	s := New()
 	c, old := command(1, 1, 1), command(2, 1, 1)
@@ -202,15 +216,16 @@ func TestWatches(t *testing.T) {
 	nodes, commands, one, other := s.WatchNodes(), s.WatchCommands(), s.WatchCommand(c.ID), s.WatchCommand(old.ID)
 	trust := s.WatchTrust()
 	before := s.Snapshot()
+
 	write(s, func(txn *Txn) { txn.PutCommand(c) })
 	if !closed(commands) || !closed(one) {
-		t.Error("a new command wakes nobody")
+		t.Errorf("after a new command, the watches on all commands and on that one fired: %v, %v; want both", closed(commands), closed(one))
 	}
 	if closed(nodes) || closed(other) || closed(trust) {
-		t.Error("a new command wakes those who wait for something else")
+		t.Errorf("the watches on nodes, another command and trust fired: %v, %v, %v; want none", closed(nodes), closed(other), closed(trust))
 	}
 	if before.Command(c.ID) != nil || s.Command(c.ID) == nil {
-		t.Error("a snapshot changes, or the store does not")
+		t.Errorf("the earlier snapshot has %v and the store %v; want the command only in the store", before.Command(c.ID), s.Command(c.ID))
 	}
 	if !closed(before.WatchCommands()) {
 		t.Error("a watch from a snapshot misses the change after it")
@@ -269,10 +284,10 @@ func TestContentsAndRequests(t *testing.T) {
 		txn.PutRequest(&Request{Kind: entry.KindSendCommand, Object: "x", Request: []byte("2")})
 	})
 	if got := s.Content(fleet.Sum([]byte("a"))); string(got) != "a" || len(s.Contents()) != 1 {
-		t.Errorf("Content = %q, %d contents", got, len(s.Contents()))
+		t.Errorf("Content = %q, of %d contents; want a, stored once", got, len(s.Contents()))
 	}
 	if r := s.Request(entry.KindSendCommand, "x"); r == nil || string(r.Request) != "2" {
-		t.Errorf("Request = %v", r)
+		t.Errorf("Request = %v; want that of the command, 2", r)
 	}
 	write(s, func(txn *Txn) { txn.DeleteRequest(txn.Request(entry.KindSendCommand, "x")) })
 	if len(s.Requests()) != 1 || s.Request(entry.KindEnrol, "x") == nil {
@@ -280,6 +295,8 @@ func TestContentsAndRequests(t *testing.T) {
 	}
 }
 
+// Resolve turns named hosts or selectors into sorted targets. The values of one selector are
+// alternatives, and all selectors must match.
 func TestResolve(t *testing.T) {
 	s := New()
 	write(s, func(txn *Txn) {
@@ -295,6 +312,7 @@ func TestResolve(t *testing.T) {
 		}
 		return out
 	}
+
 	for _, c := range []struct {
 		name      string
 		ids       []string
@@ -328,6 +346,7 @@ func TestResolve(t *testing.T) {
 				}
 				return
 			}
+
 			var want []fleet.NodeID
 			for _, n := range c.want {
 				want = append(want, node(n, "", nil).ID)
