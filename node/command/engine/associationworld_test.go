@@ -5,6 +5,7 @@ package engine
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -33,7 +34,7 @@ func complete(a desired) *desired {
 // associate waits a second, puts the association and ticks.
 func (w *world) associate(who string, a desired, attribute ...string) {
 	w.t.Helper()
-	w.wait(1e9)
+	w.wait(time.Second)
 	w.define(who, fleet.AssociationType, "s", string(w.json(complete(a))), attribute...)
 	w.tick(0)
 }
@@ -47,7 +48,7 @@ func (w *world) nested() desired {
 // parameter waits a second, puts a parameter and ticks.
 func (w *world) parameter(name, value string) {
 	w.t.Helper()
-	w.wait(1e9)
+	w.wait(time.Second)
 	w.define("ada", "Parameter", name, value, definition.ParameterType, "String")
 	w.tick(0)
 }
@@ -67,6 +68,7 @@ func (w *world) pause() {
 
 func (w *world) resume() { w.moveLabel(fleet.AssociationType, "s", fleet.PausedLabel, 0) }
 
+// dissociate removes the association, and ticks.
 func (w *world) dissociate() {
 	w.define("ada", fleet.AssociationType, "s", "")
 	w.tick(0)
@@ -84,13 +86,19 @@ func (w *world) stop() {
 	w.tick(0)
 }
 
+// cancel cancels the newest command, without stopping its execution.
 func (w *world) cancel() {
 	w.must(&entry.CancelCommand{Authority: w.signed("ada", policy.CancelCommand, entry.CancelCommandV1{CommandId: string(w.command().ID)})})
 }
 
 // pass lets the canaries and then the other hosts succeed.
-func (w *world) pass() { w.t.Helper(); w.succeed(); w.succeed() }
+func (w *world) pass() {
+	w.t.Helper()
+	w.succeed()
+	w.succeed()
+}
 
+// list returns a host's list of associations, and its jobs by digest.
 func (w *world) list(host string) (*association.List, map[fleet.Digest][]byte) {
 	return NewCatalog(w.view(), w.eligible).List(w.view(), w.view().Node(nodeID(host)))
 }
@@ -106,6 +114,7 @@ func (w *world) wantKept(want string) {
 		if w.view().Node(nodeID(host)) == nil {
 			continue
 		}
+
 		list, jobs := w.list(host)
 		a := list.Find("s")
 		if a != nil && a.Problem == association.VotersInstall && jobs[a.Job] != nil {
@@ -116,9 +125,14 @@ func (w *world) wantKept(want string) {
 			got = append(got, host+"f")
 			continue
 		}
-		if runs := a != nil && a.Problem == ""; runs != (len(jobs) > 0) || a != nil && runs != (jobs[a.Job] != nil) {
-			w.t.Errorf("%s has %d jobs for %+v", host, len(jobs), a)
+
+		// Any other assignment has a job exactly if it has no problem.
+		runs := a != nil && a.Problem == ""
+		hasOwnJob := a != nil && jobs[a.Job] != nil
+		if runs != (len(jobs) > 0) || runs != hasOwnJob {
+			w.t.Errorf("%s has %d jobs for %+v, want a job: %t", host, len(jobs), a, runs)
 		}
+
 		switch {
 		case a == nil:
 		case a.Problem != "":
@@ -129,6 +143,7 @@ func (w *world) wantKept(want string) {
 			got = append(got, fmt.Sprint(host, a.Version))
 		}
 	}
+
 	if strings.Join(got, " ") != want {
 		w.t.Errorf("hosts keep %q, want %q", got, want)
 	}
@@ -158,7 +173,8 @@ func (w *world) wantJob(host, part string) {
 func (w *world) wantIdle() {
 	w.t.Helper()
 	before := w.fsm.Applied()
-	if w.tick(2 * association.RolloutTime); w.fsm.Applied() != before {
-		w.t.Errorf("%d more entries were written: %+v", w.fsm.Applied()-before, w.execution().Execution)
+	w.tick(2 * association.RolloutTime)
+	if n := w.fsm.Applied() - before; n != 0 {
+		w.t.Errorf("%d more entries were written, want 0: %+v", n, w.execution().Execution)
 	}
 }

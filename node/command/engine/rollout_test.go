@@ -16,6 +16,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// The first three are summaries of a rollout whose canary is a. In allKeep1, all hosts have version 1.
 const (
 	passed       = "Success: apply[a] Success, apply[bcv] Success"
 	canaryRuns   = "InProgress: apply[a] InProgress"
@@ -23,19 +24,24 @@ const (
 	allKeep1     = "a1 b1 c1 v1"
 )
 
+// A new association is rolled out to a canary and then to the other hosts. It enters the hosts' lists only
+// after that, and from then on also applies to new hosts.
 func TestFirstRollout(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"canary, then the others": func(w *world) {
 			w.associate("ada", desired{})
 			w.want(canaryRuns)
 			w.wantParameters(document.Association, w.execution().Revision)
+
 			w.succeed()
 			if c := w.command(); c.MaxConcurrency != "10%" || c.MaxErrors != "10%" {
-				w.t.Errorf("got MaxConcurrency %s and MaxErrors %s", c.MaxConcurrency, c.MaxErrors)
+				w.t.Errorf("got MaxConcurrency %s and MaxErrors %s, want the default of 10%% for both", c.MaxConcurrency, c.MaxErrors)
 			}
 			w.wantKept("")
+
 			w.succeed()
 			w.want(passed)
+
 			w.host("d", "role", "web")
 			w.wantKept("a1 b1 c1 d1 v1")
 			w.wantIdle()
@@ -44,6 +50,7 @@ func TestFirstRollout(t *testing.T) {
 			w.associate("ada", desired{Targets: targets{{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"mail"}}}}}})
 			w.want("Success", "no hosts match")
 			w.wantKept("")
+
 			w.host("c", "role", "mail")
 			w.wantKept("c1")
 			w.wantIdle()
@@ -68,6 +75,7 @@ func TestFirstRollout(t *testing.T) {
 			w.want("Success", "next scheduled time")
 			w.wantKept(allKeep1)
 			w.wantIdle()
+
 			w.offline = ""
 			w.rerun("ada")
 			w.want(canaryRuns)
@@ -75,39 +83,60 @@ func TestFirstRollout(t *testing.T) {
 	})
 }
 
+// The leader reports which hosts are offline, and writes their results. Neither lets it activate an
+// association that no canary has run.
 func TestLeaderCannotSkipCanaries(t *testing.T) {
-	waits := func(a desired, offline, eligible, then string) func(*world) {
+	// waits checks that the rollout starts only when the offline hosts return, with the given canary.
+	waits := func(a desired, offline, eligible, canary string) func(*world) {
 		return func(w *world) {
 			w.offline, w.eligible = offline, []fleet.NodeID{nodeID(eligible)}
 			w.associate("ada", a)
-			if w.wantIdle(); len(w.entries) > 0 {
-				w.t.Fatalf("it started: %+v", w.execution().Execution)
+			w.wantIdle()
+			if len(w.entries) > 0 {
+				w.t.Fatalf("got the rollout %+v, want none to start", w.execution().Execution)
 			}
 			testcheck.Error(w.t, w.obstacle, fleet.Unavailable, "offline")
+
+			// A manual start does not get around it.
 			w.rerun("ada")
 			w.want("Failed", "offline")
 			w.wantKept("")
+
 			w.offline = ""
 			w.tick(0)
-			w.want("InProgress: apply[" + then + "] InProgress")
+			w.want("InProgress: apply[" + canary + "] InProgress")
 		}
 	}
+
+	// fails checks that the rollout fails if its canaries end in the given way.
 	fails := func(a desired, end func(*world)) func(*world) {
 		return func(w *world) {
 			w.associate("ada", a)
-			if end(w); w.execution().Status != fleet.ExecutionFailed || w.execution().Reason == "" {
-				w.t.Errorf("got %+v", w.execution().Execution)
+			end(w)
+
+			if e := w.execution(); e.Status != fleet.ExecutionFailed || e.Reason == "" {
+				w.t.Errorf("got %+v, want Failed with a reason", e.Execution)
 			}
 			w.wantKept("")
 			w.wantIdle()
 		}
 	}
+
 	unreachable := func(w *world) {
 		for range maxAttempts {
 			w.expire(5 * time.Minute)
 		}
 	}
-	forged := func(w *world) { w.must(w.result(w.command(), "a", "v", fleet.Success)); w.tick(0) }
+	forged := func(w *world) {
+		w.must(w.result(w.command(), "a", "v", fleet.Success))
+		w.tick(0)
+	}
+	onlyVoterSucceeds := func(w *world) {
+		w.report(fleet.Success, "v")
+		unreachable(w)
+	}
+	canaryFails := func(w *world) { w.report(fleet.Failed, "a") }
+
 	scenarios(t, map[string]func(*world){
 		"all but the voters are offline": waits(desired{}, "ab", "c", "a"),
 		"the named canary is offline":    waits(desired{CanaryHosts: new(named("c"))}, "c", "", "c"),
@@ -121,32 +150,38 @@ func TestLeaderCannotSkipCanaries(t *testing.T) {
 		},
 		"unreachable":                      fails(desired{MaxErrors: "100%"}, unreachable),
 		"the only host is unreachable":     fails(desired{Targets: targets{named("a")}}, unreachable),
-		"all hosts are canaries":           fails(desired{CanaryHosts: &fleet.WindowTarget{All: true}}, func(w *world) { w.report(fleet.Success, "v"); unreachable(w) }),
-		"the only host fails":              fails(desired{Targets: targets{named("a")}, MaxErrors: "100%"}, func(w *world) { w.report(fleet.Failed, "a") }),
+		"all hosts are canaries":           fails(desired{CanaryHosts: &fleet.WindowTarget{All: true}}, onlyVoterSucceeds),
+		"the only host fails":              fails(desired{Targets: targets{named("a")}, MaxErrors: "100%"}, canaryFails),
 		"a forged success":                 fails(desired{MaxErrors: "100%"}, forged),
 		"a forged success of the only one": fails(desired{Targets: targets{named("a")}, MaxErrors: "100%"}, forged),
 	})
 }
 
-// Version 1 is active, and the canary of version 2 is running.
+// Version 1 is active, and the canary of version 2 is running. Hosts keep version 1 until a rollout passes.
 func TestOnlyAPassedRolloutChangesLists(t *testing.T) {
 	testcheck.Long(t)
 	const unchanged, changed = allKeep1, "a2 b2 c2 v2"
+
+	// second plays the rest of the second rollout, after which the hosts must have the versions in kept.
 	second := func(kept string, then func(*world)) func(*world) {
 		return func(w *world) {
 			w.associate("ada", desired{})
 			w.pass()
 			w.associate("ada", desired{Script: "date", MaxErrors: "1", MaxConcurrency: "100%"})
 			w.wantKept(unchanged)
+
 			then(w)
+
 			w.wantKept(kept)
 			w.wantIdle()
 		}
 	}
+
 	scenarios(t, map[string]func(*world){
 		"failed canary": second(unchanged, func(w *world) {
 			w.report(fleet.Failed, "a")
 			w.want(canaryFailed, "a canary did not succeed")
+
 			w.pause()
 			w.resume()
 			w.want(canaryFailed)
@@ -190,7 +225,9 @@ func TestOnlyAPassedRolloutChangesLists(t *testing.T) {
 			w.succeed()
 			w.want(canaryRuns)
 			w.wantKept(unchanged)
+
 			w.pass()
+
 			w.run = superseded
 			w.want("Cancelled: apply[a] Success, apply[] Cancelled", "version 3 replaced it")
 		}),
@@ -200,6 +237,7 @@ func TestOnlyAPassedRolloutChangesLists(t *testing.T) {
 			w.want("Cancelled: apply[a] Success, apply[] Cancelled", "paused")
 			w.wantKept("ap bp cp vp")
 			w.wantIdle()
+
 			w.resume()
 			w.wantKept(unchanged)
 			w.pass()
@@ -239,45 +277,58 @@ func TestOnlyAPassedRolloutChangesLists(t *testing.T) {
 			w.succeed()
 			w.want(canaryRuns)
 			w.wantKept("")
+
 			w.pass()
 		}),
 	})
 }
 
+// MaxErrors would tolerate the one failure, but the other hosts were cancelled and prove nothing.
 func TestCancelledRolloutDoesNotPassWithinMaxErrors(t *testing.T) {
 	w := newWorld(t)
 	w.associate("ada", desired{Canary: new(0), MaxErrors: "100%", MaxConcurrency: "100%"})
 	w.report(fleet.InProgress, "abcv")
 	w.report(fleet.Failed, "a")
+
 	w.cancel()
 	w.report(fleet.Cancelled, "bcv")
+
 	w.want("Failed: apply[abcv] Failed", "cancelled")
 	w.wantKept("")
 }
 
+// A change to a definition that an association uses is rolled out like a new version of the association.
 func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 	testcheck.Long(t)
+
 	// The lists keep the old value during a rollout and after a failed one.
 	rolledOut := func(prepare func(*world) desired, change func(*world), before, after string) func(*world) {
 		return func(w *world) {
 			w.associate("ada", prepare(w))
 			w.pass()
+
 			w.wait(time.Second)
 			change(w)
 			w.tick(0)
 			w.want(canaryRuns)
 			w.wantParameters(after)
 			w.wantJob("b", before)
+
+			// The canary fails.
 			w.report(fleet.Failed, "a")
 			w.wantIdle()
 			w.wantJob("b", before)
+
+			// A second attempt passes.
 			w.rerun("ada")
 			w.pass()
 			w.wantJob("b", after)
 			w.wantIdle()
 		}
 	}
+
 	edit := func(w *world) { w.define("ada", "Document", "inner", strings.Replace(inner, "first", "second", 1)) }
+
 	scenarios(t, map[string]func(*world){
 		"parameter": rolledOut((*world).nested, func(w *world) { w.parameter("/web/port", "9090") }, "8080", "9090"),
 		"secret": rolledOut((*world).nested, func(w *world) {
@@ -303,14 +354,17 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 		"pinned document, unrelated parameter": func(w *world) {
 			w.associate("ada", w.nested())
 			w.pass()
+
 			edit(w)
 			w.parameter("/other", "1")
+
 			w.want(passed)
 			w.wantJob("b", "first")
 		},
 		"clocks set back": func(w *world) {
 			w.associate("ada", w.nested())
 			w.pass()
+
 			for _, port := range []string{"1111", "2222", "3333"} {
 				w.wait(-time.Hour)
 				w.ahead += time.Hour
@@ -323,26 +377,34 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 		"during a rollout": func(w *world) {
 			w.associate("ada", w.nested())
 			first := w.run
+
 			w.parameter("/web/port", "9090")
 			w.succeed()
 			w.want(canaryRuns)
 			w.pass()
 			w.wantJob("b", "9090")
+
 			w.run = first
 			w.want("Cancelled: apply[a] Success, apply[] Cancelled", "parameter /web/port changed")
 		},
 		"removed, forgotten and created again": func(w *world) {
 			w.associate("ada", w.nested())
 			w.pass()
+
+			// Without its parameter, the association cannot run.
 			w.define("ada", "Parameter", "/web/port", "")
 			w.wantIdle()
 			testcheck.Error(w.t, w.obstacle, fleet.NotFound, "/web/port")
 			w.wantKept("a! b! c! v!")
+
+			// The state forgets the removal, so the new parameter has the same version number as the old one.
 			w.wait(entry.KeptRemoval)
 			w.parameter("/other", "1")
-			if w.parameter("/web/port", "9090"); w.view().Newest("Parameter", "/web/port").N != 1 {
-				w.t.Fatal("the version number was not used again")
+			w.parameter("/web/port", "9090")
+			if got := w.view().Newest("Parameter", "/web/port").N; got != 1 {
+				w.t.Fatalf("the new parameter has version %d, want 1 again", got)
 			}
+
 			w.want(canaryRuns)
 			w.wantKept("a! b! c! v!")
 			w.pass()
@@ -351,19 +413,27 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 	})
 }
 
+// Below PatchLevel, an association can only scan for patches. At any level, it cannot install them through
+// another document, even if a parameter changes later.
 func TestAssociationsNeverInstallPatches(t *testing.T) {
-	const patcher = `{"schemaVersion":"2.2","parameters":{"Do":{"type":"String","default":"{{ssm:/do}}"}},"mainSteps":[{"action":"aws:runDocument","name":"s",
+	const patcher = `{"schemaVersion":"2.2","parameters":{"Do":{"type":"String","default":"{{ssm:/do}}"}},
+		"mainSteps":[{"action":"aws:runDocument","name":"s",
 		"inputs":{"documentType":"SSMDocument","documentPath":"` + definition.PatchDocument + `","documentParameters":{"Operation":"{{ Do }}"}}}]}`
 	w := newWorld(t)
 	check := func(a desired) error { return CheckAssociation(w.view(), complete(a), w.view().Operator("ada")) }
-	testcheck.Error(t, check(desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}}), fleet.Conflict, "requires release 0.4.0")
 
+	install := desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}}
+	testcheck.Error(t, check(install), fleet.Conflict, "requires release 0.4.0")
+
+	// A parameter chooses the operation, and is harmless at first.
 	w.define("ada", "Document", "patcher", patcher)
 	w.parameter("/do", fleet.PatchScan)
 	nested := desired{Document: "patcher", FollowDocuments: true}
 	testcheck.NoError(t, check(nested))
 	w.associate("ada", nested)
 	w.pass()
+
+	// When it changes, no rollout starts, and the hosts keep scanning.
 	w.parameter("/do", fleet.PatchInstall)
 	testcheck.Error(t, check(nested), fleet.Invalid, "not install")
 	testcheck.Error(t, w.obstacle, fleet.Invalid, "not install")
@@ -384,15 +454,18 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 func TestOnlyRolloutsCarryTheMark(t *testing.T) {
 	w := newWorld(t)
 	mark := map[string][]string{document.Association: {"other", "7", "forged"}}
+
 	w.put("ada", task{Parameters: mark})
-	if w.tick(time.Hour); strings.Contains(string(w.command().Parameters), document.Association) {
-		t.Errorf("a window sent %q", w.command().Parameters)
+	w.tick(time.Hour)
+	if got := w.command().Parameters; strings.Contains(string(got), document.Association) {
+		t.Errorf("a window sent %q, want no %s", got, document.Association)
 	}
+
 	w.associate("ada", desired{Parameters: mark})
 	w.wantParameters(w.execution().Revision)
 	w.pass()
 	if got := string(w.command().Parameters) + w.job("a"); strings.Contains(got, "forged") {
-		t.Errorf("an association chose its own mark: %q", got)
+		t.Errorf("an association sent %q, want its own mark to be replaced", got)
 	}
 }
 
@@ -404,44 +477,66 @@ func TestRolloutInALargeFleet(t *testing.T) {
 			w.define("ada", "Baseline", "web", baseline)
 			w.write(func(txn *state.Txn) {
 				for i := range entry.MaxTargetNodes + 1 { // their IDs are before the canary's
-					txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: "x", Key: fleet.PublicKey{byte(i), byte(i >> 8)}, Labels: map[string]string{definition.PatchGroup: "web"}})
+					txn.PutNode(&fleet.Node{
+						ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: "x", Key: fleet.PublicKey{byte(i), byte(i >> 8)},
+						Labels: map[string]string{definition.PatchGroup: "web"},
+					})
 				}
 			})
 			w.offline = "x"
+
 			w.associate("ada", a)
 			w.want(canaryRuns)
 			w.succeed()
+
 			if n := len(w.command().Targets); n > entry.MaxTargetNodes || n < entry.MaxTargetNodes/2 {
-				t.Errorf("the second step has %d hosts", n)
+				t.Errorf("the second step has %d hosts, want %d to %d", n, entry.MaxTargetNodes/2, entry.MaxTargetNodes)
 			}
 			w.wantKept(allKeep1)
 		})
 	}
 }
 
+// A rollout, and the lists that it leaves, cover only what the association's owner may do now. The owner
+// wes has the role web, which permits commands on a and b and the secrets below /web and /db.
 func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
+	// role redefines that role.
 	role := func(w *world, label string, paths ...string) {
-		rules := []fleet.AccessRule{{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": label}}, {Operations: []string{"GetSecrets"}, Paths: paths}}
+		rules := []fleet.AccessRule{
+			{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": label}},
+			{Operations: []string{"GetSecrets"}, Paths: paths},
+		}
 		w.define("ada", fleet.RoleType, "web", string(policy.Encode(&fleet.AccessRole{Rules: rules})))
 	}
-	all := map[string]func(*world){
+	addOwner := func(w *world) {
+		role(w, "web", "/web", "/db")
+		w.operator("wes", "web")
+	}
+
+	scenariosAfter(t, addOwner, map[string]func(*world){
 		"hosts": func(w *world) {
 			w.host("v", "role", "web")
 			w.associate("wes", desired{})
 			w.pass()
 			w.want("Success: apply[a] Success, apply[b] Success")
 			w.wantKept("a1 b1")
+
+			// The role covers neither the voter nor a host that becomes eligible to vote.
 			w.eligible = []fleet.NodeID{nodeID("b")}
 			w.wantKept("a1")
+
 			role(w, "db", "/web")
 			w.wantKept("c1")
 		},
 		"a named host": func(w *world) {
 			w.associate("wes", desired{Targets: targets{named("a", "b")}})
 			w.pass()
+
 			w.host("b", "role", "db")
 			w.wantKept("a1")
-			testcheck.Error(w.t, AssociationProblem(w.view(), w.view().Newest(fleet.AssociationType, "s"), w.stamp()), fleet.Denied, "Targets")
+			problem := AssociationProblem(w.view(), w.view().Newest(fleet.AssociationType, "s"), w.stamp())
+			testcheck.Error(w.t, problem, fleet.Denied, "Targets")
+
 			w.rerun("ada")
 			w.want("Failed: apply[] Failed", "may not")
 		},
@@ -450,11 +545,13 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 			w.pass()
 			w.wantKept("a1 b1")
 			before, _ := w.list("a")
+
 			role(w, "web", "/web")
 			w.wantKept("a! b!")
 			if after, _ := w.list("a"); !before.Older(after, time.Unix(0, w.stamp())) {
 				w.t.Error("a host could be taken back to the list from before the role changed")
 			}
+
 			w.rerun("ada")
 			w.want("Failed", "/db/password")
 		},
@@ -463,6 +560,7 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 			w.associate("pat", desired{})
 			testcheck.Error(w.t, w.obstacle, fleet.Denied, "may not")
 			w.wantKept("")
+
 			w.associate("pat", desired{Patch: fleet.PatchScan})
 			w.pass()
 			w.wantKept("a2 b2 c2 v2")
@@ -470,15 +568,19 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 		"started by another operator": func(w *world) {
 			w.associate("wes", desired{})
 			w.pass()
+
 			w.rerun("ada")
 			w.pass()
-			if w.want("Success: apply[a] Success, apply[b] Success"); w.command().Operator != "wes" {
-				w.t.Errorf("the command is %s's", w.command().Operator)
+
+			w.want("Success: apply[a] Success, apply[b] Success")
+			if got := w.command().Operator; got != "wes" {
+				w.t.Errorf("the command's operator is %s, want the owner wes", got)
 			}
 		},
 		"a failed version lends no permissions": func(w *world) {
 			w.associate("wes", desired{})
 			w.pass()
+
 			w.associate("ada", desired{})
 			w.report(fleet.Failed, "a")
 			w.wantKept("a1 b1")
@@ -494,10 +596,13 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 		"removed owner": func(w *world) {
 			w.associate("wes", desired{Targets: targets{named("a", "b")}})
 			w.pass()
+
 			w.associate("wes", desired{})
 			w.dismiss("wes")
 			w.succeed()
 			w.want("Cancelled: apply[a] Success, apply[] Cancelled", "owner wes")
+
+			// A new operator with the same name does not inherit the association.
 			w.wait(time.Second)
 			w.operator("wes#2", policy.Admin)
 			w.wantIdle()
@@ -510,16 +615,14 @@ func TestRolloutsHaveTheOwnersPermissions(t *testing.T) {
 			expiring := *w.view().Operator("wes")
 			expiring.Until = w.stamp() + int64(time.Hour)
 			w.write(func(txn *state.Txn) { txn.PutOperator(&expiring) })
+
 			if got := NewCatalog(w.view(), nil).Expires; got != expiring.Until {
 				w.t.Errorf("the catalog expires at %d, want %d", got, expiring.Until)
 			}
+
 			w.wait(time.Hour)
 			w.parameter("/other", "1")
 			w.wantKept("a! b!")
 		},
-	}
-	for name, run := range all {
-		all[name] = func(w *world) { role(w, "web", "/web", "/db"); w.operator("wes", "web"); run(w) }
-	}
-	scenarios(t, all)
+	})
 }

@@ -28,10 +28,12 @@ func book(lines ...string) string {
 
 // shell returns a step that runs a script on a host. options are further keys of the step.
 func shell(name, host, script string, options ...string) string {
-	return fmt.Sprintf("{name: %s, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, InstanceIds: [%q], Parameters: {commands: [%q]}}%s}",
-		name, host, script, strings.Join(append([]string{""}, options...), ", "))
+	const step = "{name: %s, action: 'aws:runCommand', " +
+		"inputs: {DocumentName: AWS-RunShellScript, InstanceIds: [%q], Parameters: {commands: [%q]}}%s}"
+	return fmt.Sprintf(step, name, host, script, strings.Join(append([]string{""}, options...), ", "))
 }
 
+// startSignal returns the request to start the newest version of a runbook.
 func (w *world) startSignal(name string, in fleet.RunbookInput) entry.SignalV1 {
 	version := w.view().Newest(fleet.RunbookType, name)
 	return entry.SignalV1{Action: fleet.SignalStart, Type: fleet.RunbookType, Name: name, Version: version.N, Content: string(w.json(in))}
@@ -47,6 +49,7 @@ func (w *world) runbook(who string, lines ...string) {
 	w.tick(0)
 }
 
+// stopRun stops the newest execution, and ticks.
 func (w *world) stopRun() {
 	w.signal("ada", entry.SignalV1{Action: fleet.SignalStop, ExecutionId: w.run})
 	w.tick(0)
@@ -56,22 +59,31 @@ func (w *world) role(name string, role fleet.AccessRole) {
 	w.define("ada", fleet.RoleType, name, string(policy.Encode(&role)))
 }
 
+// onLabel returns a role that permits operations on the hosts with the label role=value.
 func onLabel(value string, operations ...string) fleet.AccessRole {
 	return fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: operations, Labels: map[string]string{"role": value}}}}
 }
 
+// A runbook chooses each step from the outcome of the one before: branches, loops, retries, timeouts and
+// stops. A failure still decides the result after a handler has run, unless the step says Continue.
 func TestOrderOfRunbookSteps(t *testing.T) {
 	testcheck.Long(t)
+
+	// loop runs a step on a and then on b, and leaves for the step undo if that does not succeed.
 	loop := "{name: each, action: 'aws:loop', inputs: {Iterators: [a, b], Steps: [" +
-		shell("one", "{{ each.CurrentIteratorValue }}", "echo {{ each.CurrentIteration }}", "onFailure: 'step:undo'", "onCancel: 'step:undo'") + "]}, isEnd: true}"
+		shell("one", "{{ each.CurrentIteratorValue }}", "echo {{ each.CurrentIteration }}", "onFailure: 'step:undo'", "onCancel: 'step:undo'") +
+		"]}, isEnd: true}"
+
 	scenarios(t, map[string]func(*world){
 		"a branch on a host's output": func(w *world) {
 			w.runbook("ada", shell("ask", "a", "cat state"),
 				"{name: pick, action: 'aws:branch', inputs: {Choices: [{NextStep: fix, Variable: '{{ ask.Output }}', StringEquals: bad}], Default: fine}}",
 				shell("fine", "b", "true", "isEnd: true"), shell("fix", "c", `echo "{{ ask.Output }}"`))
+
 			w.output = "bad\n"
 			w.succeed()
 			w.wantParameters("RUNBOOK_VALUE_1=bad")
+
 			w.succeed()
 			w.want("Success: ask[a] Success, pick[] Success, fix[c] Success")
 			w.wantHosts(fleet.HostCounts{Succeeded: 2})
@@ -80,6 +92,7 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.runbook("ada", loop, shell("undo", "c", "true"))
 			w.succeed()
 			w.wantParameters("echo 2")
+
 			w.succeed()
 			w.want("Success: each[] Success, one[a] Success, one[b] Success")
 		},
@@ -94,6 +107,7 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.stopRun()
 			w.report(fleet.Cancelled, "a")
 			w.want("InProgress: each[] Cancelled, one[a] Cancelled, undo[c] InProgress")
+
 			w.succeed()
 			w.want("Cancelled: each[] Cancelled, one[a] Cancelled, undo[c] Success", "stopped by ada")
 		},
@@ -101,6 +115,7 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.runbook("ada", shell("try", "a", "true", "maxAttempts: 3"))
 			w.report(fleet.Failed, "a")
 			w.want("InProgress: try[a] Failed")
+
 			w.tick(time.Second)
 			w.succeed()
 			w.want("Success: try[a] Failed, try[a] Success")
@@ -117,16 +132,23 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.report(fleet.InProgress, "a")
 			w.tick(30 * time.Second)
 			w.want("InProgress: slow[a] InProgress")
+
 			w.report(fleet.Cancelled, "a")
 			w.want("TimedOut: slow[a] TimedOut", "timed out after 30s")
 		},
 		"a timeout does not wait for a dead host": func(w *world) {
-			w.runbook("ada", shell("slow", "a", "true", "timeoutSeconds: 5", "maxAttempts: 2", "onFailure: 'step:undo'"), shell("undo", "b", "true"))
+			w.runbook("ada",
+				shell("slow", "a", "true", "timeoutSeconds: 5", "maxAttempts: 2", "onFailure: 'step:undo'"),
+				shell("undo", "b", "true"))
 			w.report(fleet.InProgress, "a")
+
 			w.tick(5 * time.Second)
 			w.tick(cancelTime)
 			w.report(fleet.Success, "b")
-			w.want("TimedOut: slow[a] TimedOut, undo[b] Success", "timed out after 5s; a did not confirm the cancellation, so the result is unknown")
+
+			// There is no second attempt, because the first may still be running.
+			w.want("TimedOut: slow[a] TimedOut, undo[b] Success",
+				"timed out after 5s; a did not confirm the cancellation, so the result is unknown")
 			w.wantHosts(fleet.HostCounts{Succeeded: 1, Failed: 1})
 		},
 		"nor does a stop": func(w *world) {
@@ -135,15 +157,17 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.stopRun()
 			w.tick(cancelTime - time.Second)
 			w.want("InProgress: slow[a] InProgress")
+
 			w.tick(time.Second)
 			w.want("Cancelled: slow[a] Cancelled")
 		},
 		"a loop that reaches its limit says so": func(w *world) {
 			w.runbook("ada", "variables: {x: {type: String, default: a}}", "{name: poll, action: 'aws:loop', inputs: {MaxIterations: 1, "+
 				"LoopCondition: {Variable: '{{ variable:x }}', StringEquals: a}, Steps: ["+shell("one", "a", "true")+"]}}")
+
 			w.succeed()
 			if step := w.execution().Steps[0]; step.Status != fleet.ExecutionSuccess || !strings.Contains(step.Reason, "stopped at MaxIterations 1") {
-				w.t.Errorf("%+v", step)
+				w.t.Errorf("got the step %+v, want Success with a reason that names MaxIterations", step)
 			}
 		},
 		"MaxErrors needs one success": func(w *world) {
@@ -162,14 +186,18 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 		},
 		"sleep, pause and wait": func(w *world) {
 			w.runbook("ada", "{name: nap, action: 'aws:sleep', inputs: {Duration: PT1M}}", "{name: hold, action: 'aws:pause', inputs: {}}",
-				"{name: ready, action: 'aws:waitForAwsResourceProperty', inputs: {Service: ssm, Api: GetParameter, Name: /go, PropertySelector: $.Parameter.Value, DesiredValues: ['yes']}}")
+				"{name: ready, action: 'aws:waitForAwsResourceProperty', inputs: {Service: ssm, Api: GetParameter, Name: /go, "+
+					"PropertySelector: $.Parameter.Value, DesiredValues: ['yes']}}")
+
 			w.tick(59 * time.Second)
 			w.want("InProgress: nap[] InProgress")
 			w.tick(time.Second)
 			w.want("Waiting: nap[] Success, hold[] Waiting")
+
 			w.signal("ada", entry.SignalV1{Action: fleet.SignalResume, ExecutionId: w.run, Step: 2})
 			w.tick(0)
 			w.want("InProgress: nap[] Success, hold[] Success, ready[] InProgress")
+
 			w.define("ada", "Parameter", "/go", "yes", "Type", "String")
 			w.tick(0)
 			w.want("Success: nap[] Success, hold[] Success, ready[] Success")
@@ -178,8 +206,9 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.runbook("ada", "variables: {x: {type: String, default: a}}",
 				"{name: again, action: 'aws:branch', inputs: {Choices: [{NextStep: set, Variable: '{{ variable:x }}', StringEquals: a}]}, isEnd: true}",
 				"{name: set, action: 'aws:updateVariable', inputs: {Name: 'variable:x', Value: a}, nextStep: again}")
+
 			if e := w.execution(); e.Status != fleet.ExecutionFailed || len(e.Steps) != runbook.MaxStepRuns {
-				w.t.Errorf("%s after %d steps: %s", e.Status, len(e.Steps), e.Reason)
+				w.t.Errorf("got %s after %d steps (%s), want Failed after %d", e.Status, len(e.Steps), e.Reason, runbook.MaxStepRuns)
 			}
 		},
 		"removed during the run": func(w *world) {
@@ -191,27 +220,47 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 	})
 }
 
+// Targets, a step or a window task can start a runbook as child runs. The parent limits how many run at
+// once, passes a stop on to them, and reports their outcomes.
 func TestChildRuns(t *testing.T) {
 	child := book("parameters: {Host: {type: String}}", "outputs: [one.Output]", shell("one", "{{ Host }}", "true"))
+
+	// spread starts one child for each of a, b and c, one at a time.
 	spread := func(w *world, maxErrors string) {
 		w.define("ada", fleet.RunbookType, "child", child)
 		w.signal("ada", w.startSignal("child", fleet.RunbookInput{
-			TargetParameterName: "Host", Targets: []fleet.RunbookTarget{{Key: "tag-key", Values: []string{"role"}}}, MaxConcurrency: "1", MaxErrors: maxErrors,
+			TargetParameterName: "Host", Targets: []fleet.RunbookTarget{{Key: "tag-key", Values: []string{"role"}}},
+			MaxConcurrency: "1", MaxErrors: maxErrors,
 		}))
 		w.tick(0)
 	}
+
+	// startWindow does the same for a and b, from the window "w".
+	startWindow := func(w *world) {
+		window := hourly()
+		window.Tasks = []task{{
+			Name: "t", Runbook: "child", TargetParameter: "Host", Targets: targets{named("a", "b")},
+			MaxConcurrency: "1", FollowDocuments: true,
+		}}
+		w.define("ada", fleet.WindowType, "w", string(w.json(window)))
+		w.tick(time.Hour)
+		w.tick(0)
+	}
+
 	wantRuns := func(w *world, status fleet.ExecutionStatus, want fleet.HostCounts) {
 		w.t.Helper()
 		e := w.execution()
 		if got, _ := CountChildren(w.view(), &e.Execution, 0); got != want || e.Status != status {
-			w.t.Errorf("%s with the runs %+v (%s), want %s with %+v", e.Status, got, e.Reason, status, want)
+			w.t.Errorf("got %s with the runs %+v (%s), want %s with %+v", e.Status, got, e.Reason, status, want)
 		}
 	}
+
 	scenarios(t, map[string]func(*world){
 		"one at a time": func(w *world) {
 			spread(w, "")
 			w.report(fleet.Success, "a")
 			wantRuns(w, fleet.ExecutionInProgress, fleet.HostCounts{Succeeded: 1, Running: 1, NotStarted: 1})
+
 			w.report(fleet.Failed, "b")
 			wantRuns(w, fleet.ExecutionFailed, fleet.HostCounts{Succeeded: 1, Failed: 1, NotStarted: 1})
 		},
@@ -220,6 +269,7 @@ func TestChildRuns(t *testing.T) {
 			w.report(fleet.Failed, "a")
 			w.succeed()
 			w.succeed()
+
 			wantRuns(w, fleet.ExecutionFailed, fleet.HostCounts{Succeeded: 2, Failed: 1})
 			w.wantHosts(fleet.HostCounts{Succeeded: 2, Failed: 1})
 		},
@@ -234,11 +284,14 @@ func TestChildRuns(t *testing.T) {
 			w.define("ada", fleet.RunbookType, "target", child)
 			call := "{name: %s, action: 'aws:executeAutomation', inputs: {DocumentName: %s, RuntimeParameters: {Host: %q}}}"
 			w.runbook("ada", fmt.Sprintf(call, "ask", "child", "a"), fmt.Sprintf(call, "use", "target", "{{ ask.Output }}"))
+
+			// The first child prints the ID of c, which must not become the target of the second.
 			w.output = string(nodeID("c"))
 			w.succeed()
+
 			w.want("Failed: ask[] Success, use[] Failed", "host")
 			if n := len(w.view().AllCommands()); n != 1 {
-				w.t.Errorf("%d commands", n)
+				w.t.Errorf("got %d commands, want only that of the first child", n)
 			}
 		},
 		"recursion": func(w *world) {
@@ -251,24 +304,26 @@ func TestChildRuns(t *testing.T) {
 			window.Tasks = []task{{Name: "t", Runbook: "child", TargetParameter: "Host", Targets: targets{named("a", "b")},
 				Pinned: map[string]fleet.DocumentPin{"child": {Version: 1, SHA256: fleet.Sum([]byte(child)).String()}}}}
 			w.define("ada", fleet.WindowType, "w", string(w.json(window)))
+
+			// The task has pinned version 1, so this version does not run.
 			w.define("ada", fleet.RunbookType, "child", book(shell("other", "c", "true")))
 			w.tick(time.Hour)
 			w.tick(0)
 			w.succeed()
+
 			w.want("Success: t[] Success")
 			w.wantHosts(fleet.HostCounts{Succeeded: 2})
 		},
 		"they finish when their window is stopped and removed": func(w *world) {
-			w.define("ada", fleet.RunbookType, "child", book("parameters: {Host: {type: String}}", shell("drain", "{{ Host }}", "true"), shell("enable", "{{ Host }}", "true")))
-			window := hourly()
-			window.Tasks = []task{{Name: "t", Runbook: "child", TargetParameter: "Host", Targets: targets{named("a", "b")}, MaxConcurrency: "1", FollowDocuments: true}}
-			w.define("ada", fleet.WindowType, "w", string(w.json(window)))
-			w.tick(time.Hour)
-			w.tick(0)
+			w.define("ada", fleet.RunbookType, "child",
+				book("parameters: {Host: {type: String}}", shell("drain", "{{ Host }}", "true"), shell("enable", "{{ Host }}", "true")))
+			startWindow(w)
+
 			w.stopRun()
 			w.define("ada", fleet.WindowType, "w", "")
 			w.succeed()
 			w.succeed()
+
 			wantRuns(w, fleet.ExecutionCancelled, fleet.HostCounts{Succeeded: 1, NotStarted: 1})
 		},
 		"an unreachable target is offline, not failed": func(w *world) {
@@ -278,11 +333,8 @@ func TestChildRuns(t *testing.T) {
 		},
 		"a stopped window names the hosts that it left": func(w *world) {
 			w.define("ada", fleet.RunbookType, "child", child)
-			window := hourly()
-			window.Tasks = []task{{Name: "t", Runbook: "child", TargetParameter: "Host", Targets: targets{named("a", "b")}, MaxConcurrency: "1", FollowDocuments: true}}
-			w.define("ada", fleet.WindowType, "w", string(w.json(window)))
-			w.tick(time.Hour)
-			w.tick(0)
+			startWindow(w)
+
 			w.stopRun()
 			w.succeed()
 			w.wantHosts(fleet.HostCounts{Succeeded: 1, NotStarted: 1})
@@ -290,9 +342,13 @@ func TestChildRuns(t *testing.T) {
 	})
 }
 
+// Each step needs the permissions of the operator who started the run, or of the runbook's owner if it has
+// one. An owner's permissions cover only the documents as they were when the runbook was stored.
 func TestPermissionsOfRuns(t *testing.T) {
 	const doc = `{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["%s"]}}]}`
 	useDoc := "{name: one, action: 'aws:runCommand', inputs: {DocumentName: tidy, InstanceIds: [a]}}"
+
+	// delegate stores a runbook that the service account bot owns. The operator help may only start it.
 	delegate := func(w *world) {
 		w.role("web", onLabel("web", policy.SendCommand))
 		w.role("starter", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.SignalExecution}, Prefixes: []string{"r"}}}})
@@ -301,6 +357,7 @@ func TestPermissionsOfRuns(t *testing.T) {
 		w.define("ada", "Document", "tidy", fmt.Sprintf(doc, "true"))
 		w.define("ada", fleet.RunbookType, "r", book(useDoc), fleet.OwnerAttribute, "bot")
 	}
+
 	scenarios(t, map[string]func(*world){
 		"the starter's": func(w *world) {
 			w.role("web", onLabel("web", policy.SendCommand))
@@ -321,7 +378,7 @@ func TestPermissionsOfRuns(t *testing.T) {
 			w.signal("help", w.startSignal("r", fleet.RunbookInput{}))
 			w.tick(0)
 			if by := w.command().Operator; by != "bot" {
-				w.t.Errorf("sent by %s", by)
+				w.t.Errorf("the command's operator is %s, want the owner bot", by)
 			}
 		},
 		"an edited document does not get the owner's": func(w *world) {
@@ -334,6 +391,7 @@ func TestPermissionsOfRuns(t *testing.T) {
 	})
 }
 
+// A run trusts only results that the host signed, and never runs a host's output as code.
 func TestForgedResultsAndHostOutput(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"a success that another key signed": func(w *world) {
@@ -350,14 +408,19 @@ func TestForgedResultsAndHostOutput(t *testing.T) {
 		},
 		"output as a command, by way of a variable": func(w *world) {
 			w.runbook("ada", "variables: {x: {type: String, default: a}}", shell("one", "a", "true"),
-				"{name: keep, action: 'aws:updateVariable', inputs: {Name: 'variable:x', Value: '{{ one.Output }}'}}", shell("two", "b", "{{ variable:x }}"))
+				"{name: keep, action: 'aws:updateVariable', inputs: {Name: 'variable:x', Value: '{{ one.Output }}'}}",
+				shell("two", "b", "{{ variable:x }}"))
+
 			w.output = "reboot"
 			w.succeed()
 			w.want("Failed: one[a] Success, keep[] Success, two[] Failed", "comes from a host")
 		},
 		"output as the script of a document": func(w *world) {
-			w.define("ada", "Document", "runs", `{"schemaVersion":"2.2","parameters":{"x":{"type":"String"}},"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["{{ x }}"]}}]}`)
-			w.runbook("ada", shell("one", "a", "true"), "{name: two, action: 'aws:runCommand', inputs: {DocumentName: runs, InstanceIds: [b], Parameters: {x: '{{ one.Output }}'}}}")
+			w.define("ada", "Document", "runs", `{"schemaVersion":"2.2","parameters":{"x":{"type":"String"}},
+				"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["{{ x }}"]}}]}`)
+			w.runbook("ada", shell("one", "a", "true"),
+				"{name: two, action: 'aws:runCommand', inputs: {DocumentName: runs, InstanceIds: [b], Parameters: {x: '{{ one.Output }}'}}}")
+
 			w.output = "reboot"
 			w.succeed()
 			w.want("Failed: one[a] Success, two[] Failed", "comes from a host")
@@ -393,10 +456,12 @@ func TestTrackingLevel(t *testing.T) {
 	}
 }
 
+// A step can add a label for the duration of its run. The label is removed however the run ends, unless
+// another run still needs it or the host had it before.
 func TestTemporaryLabels(t *testing.T) {
 	label := func(temporary bool) string {
-		return fmt.Sprintf("{name: grant, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: a, "+
-			"Tags: [{Key: job, Value: backup}], Temporary: %t}}", temporary)
+		return fmt.Sprintf("{name: grant, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, "+
+			"ResourceType: ManagedInstance, ResourceId: a, Tags: [{Key: job, Value: backup}], Temporary: %t}}", temporary)
 	}
 	has := func(w *world, want string) {
 		w.t.Helper()
@@ -404,12 +469,15 @@ func TestTemporaryLabels(t *testing.T) {
 			w.t.Errorf("job=%q, want %q; %s", got, want, w.execution().Reason)
 		}
 	}
+
 	scenarios(t, map[string]func(*world){
 		"until the last run ends": func(w *world) {
 			w.runbook("ada", label(true), shell("job", "a", "true"))
 			w.runbook("ada", label(true), shell("job", "b", "true"))
+
 			w.report(fleet.Failed, "a")
 			has(w, "backup")
+
 			w.succeed()
 			has(w, "")
 		},
@@ -417,6 +485,7 @@ func TestTemporaryLabels(t *testing.T) {
 			w.operator("bob", policy.Admin)
 			w.runbook("bob", label(true), "{name: hold, action: 'aws:pause', inputs: {}}")
 			has(w, "backup")
+
 			w.dismiss("bob")
 			w.tick(0)
 			has(w, "")
@@ -441,15 +510,19 @@ func TestGoldenRun(t *testing.T) {
 	w := newWorld(t)
 	w.operator("eve")
 	w.runbook("ada", shell("ask", "a", "cat state"), approve("eve"), shell("use", "b", `echo "{{ ask.Output }}"`),
-		"{name: mark, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: b, Tags: [{Key: k, Value: v}]}}")
+		"{name: mark, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, "+
+			"ResourceType: ManagedInstance, ResourceId: b, Tags: [{Key: k, Value: v}]}}")
+
 	w.output = "<a b>\n"
 	w.succeed()
 	got := fmt.Appendf(nil, "subject %s\n", w.approval().Subject)
 	testcheck.NoError(t, w.answer("eve", fleet.SignalApprove))
 	w.succeed()
 	w.want("Success: ask[a] Success, ok[] Success, use[b] Success, mark[] Success")
+
 	for _, e := range w.entries {
-		if got = fmt.Appendf(got, "record %x\n", e.Record); e.Command != nil {
+		got = fmt.Appendf(got, "record %x\n", e.Record)
+		if e.Command != nil {
 			got = fmt.Appendf(got, "request %s\n", e.Command.Request)
 		}
 		if e.Effect != nil {
@@ -459,22 +532,35 @@ func TestGoldenRun(t *testing.T) {
 	testcheck.Golden(t, "run.golden", got)
 }
 
+// Two events arrive while the runbook is running. If they queue, the first starts a run when that one
+// ends, and the second keeps waiting. Otherwise that run covers both.
 func TestEventDuringARun(t *testing.T) {
 	for _, queues := range []bool{false, true} {
 		w := newWorld(t)
 		w.runbook("ada", "triggers: [{on: parameter}]", shell("push", "a", "true"))
 		event := func(id string) Input {
 			w.wait(time.Second)
-			return Input{Trigger: &Triggered{Runbook: "r", Event: id, Number: 1, Stamp: w.stamp(), Queues: queues}, Time: w.now.UnixNano(), Stamp: w.stamp()}
+			trigger := &Triggered{Runbook: "r", Event: id, Number: 1, Stamp: w.stamp(), Queues: queues}
+			return Input{Trigger: trigger, Time: w.now.UnixNano(), Stamp: w.stamp()}
 		}
 		first, second := event("first"), event("second")
-		if due, queued, by := TriggerDue(w.view(), first); due != queues || queued != queues || (by == "") != queues {
-			t.Errorf("queues %t: due %t, queued %t", queues, due, queued)
+
+		due, queued, coveredBy := TriggerDue(w.view(), first)
+		if due != queues || queued != queues {
+			t.Errorf("queues %t: got due %t and queued %t, want %[1]t for both", queues, due, queued)
 		}
+		if (coveredBy == "") != queues {
+			t.Errorf("queues %t: the event is covered by the run %q, want a run only if events do not queue", queues, coveredBy)
+		}
+
 		w.wait(time.Second)
 		w.succeed()
-		if w.step(first) != queues || w.step(second) {
-			t.Errorf("queues %t: %d runs", queues, len(w.view().Executions()))
+
+		if started := w.step(first); started != queues {
+			t.Errorf("queues %t: the first event started a run: %t, want %[1]t", queues, started)
+		}
+		if w.step(second) {
+			t.Errorf("queues %t: the second event started a run, want none", queues)
 		}
 	}
 }
@@ -487,16 +573,19 @@ func TestRunbookLevel(t *testing.T) {
 	}
 	read := func(host string) string {
 		return "{name: os, action: 'aws:assertAwsResourceProperty', inputs: {Service: ssm, Api: DescribeInstanceInformation, " +
-			"Filters: [{Key: InstanceIds, Values: [" + host + "]}], PropertySelector: '$.InstanceInformationList[0].PlatformType', DesiredValues: [Linux]}}"
+			"Filters: [{Key: InstanceIds, Values: [" + host + "]}], " +
+			"PropertySelector: '$.InstanceInformationList[0].PlatformType', DesiredValues: [Linux]}}"
 	}
 	w := newWorld(t)
+
+	// That release has no status for a host's timeout, no platform types and no forced stop.
 	timeOut(w)
 	w.want("Failed: slow[a] Failed")
 	w.runbook("ada", read("a"))
 	w.want("Failed: os[] Failed")
-	force := &entry.Signal{Authority: w.signed("ada", policy.SignalExecution, entry.SignalV1{Action: fleet.SignalForceStop, ExecutionId: w.run})}
-	if w.fsm.Try(force).Err == nil {
-		t.Error("a forced stop was accepted")
+	forcedStop := entry.SignalV1{Action: fleet.SignalForceStop, ExecutionId: w.run}
+	if w.fsm.Try(&entry.Signal{Authority: w.signed("ada", policy.SignalExecution, forcedStop)}).Err == nil {
+		t.Error("a forced stop was accepted below RunbookLevel, want an error")
 	}
 
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RunbookLevel})
@@ -508,10 +597,13 @@ func TestRunbookLevel(t *testing.T) {
 	w.want("Failed: os[] Failed")
 }
 
+// An older host would ignore Check and make the changes, so the command has a parameter that it rejects.
 func TestOlderHostsRejectAnImpliedCheck(t *testing.T) {
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.CheckLevel})
-	w.define("ada", "Document", "look", "schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: /f}}]")
+	w.define("ada", "Document", "look",
+		"schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: /f}}]")
+
 	w.runbook("ada", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: look, InstanceIds: [a], Parameters: {Check: 'True'}}}")
 	w.wantParameters("FleetCheckNeedsUpgrade")
 }
