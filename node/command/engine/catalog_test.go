@@ -20,28 +20,35 @@ func TestGoldenAssociation(t *testing.T) {
 	a := w.nested()
 	a.RunAs, a.ComplianceSeverity, a.Schedule, a.ScheduleTimezone = "app", "HIGH", "cron(0 2 * * ? *)", "UTC"
 	w.offline = "c"
+
 	w.associate("ada", a)
 	w.pass()
+
 	var got []byte
 	for _, e := range w.entries {
-		if got = fmt.Appendf(got, "record %x\n", e.Record); e.Command != nil {
+		got = fmt.Appendf(got, "record %x\n", e.Record)
+		if e.Command != nil {
 			got = fmt.Appendf(got, "request %s\n", e.Command.Request)
 		}
 	}
+
 	list, jobs := w.list("c")
 	testcheck.Golden(t, "association.golden", fmt.Appendf(got, "list %x\njob %x\n", list.Encode(), jobs[list.Find("s").Job]))
 }
 
+// A scan's job has only the baseline of the host's own patch group.
 func TestEachHostGetsItsBaseline(t *testing.T) {
 	w := newWorld(t)
 	w.host("b", definition.PatchGroup, "web")
 	w.define("ada", "Baseline", "web", baseline)
+
 	w.associate("ada", desired{Patch: fleet.PatchScan})
 	w.pass()
 	w.wantJob("b", "curl")
 	if job := w.job("a"); strings.Contains(job, "curl") || strings.Contains(job, string(nodeID("b"))) {
 		t.Errorf("a has the baseline of b: %s", job)
 	}
+
 	// The baseline of a patch group takes effect without a rollout.
 	w.define("ada", "Baseline", "web", strings.Replace(baseline, "curl", "wget", 1))
 	w.host("a", definition.PatchGroup, "web")
@@ -49,12 +56,15 @@ func TestEachHostGetsItsBaseline(t *testing.T) {
 	w.wantIdle()
 }
 
+// retire waits, and lets the state drop old executions and removals.
 func (w *world) retire(d time.Duration) {
 	w.wait(d)
 	w.must(&entry.Retire{Stamp: w.stamp()})
 	w.parameter("/other", "1") // any change of a definition prunes old removals
 }
 
+// The lists are built from the last rollout that passed, so it stays however many later ones fail. It goes
+// with its association.
 func TestActiveRolloutIsNeverRetired(t *testing.T) {
 	w := newWorld(t)
 	w.associate("ada", desired{})
@@ -65,15 +75,21 @@ func TestActiveRolloutIsNeverRetired(t *testing.T) {
 		w.rerun("ada")
 		w.report(fleet.Failed, "a")
 	}
+
 	w.retire(10 * entry.KeptFor)
 	if n := len(w.view().Executions()); n != entry.KeptRuns+1 {
 		t.Errorf("%d rollouts are left, want %d", n, entry.KeptRuns+1)
 	}
 	w.wantKept(allKeep1)
 	w.wantIdle()
+
 	w.dissociate()
-	if w.retire(entry.KeptRemoval); len(w.view().Executions()) > 0 || !NewCatalog(w.view(), nil).Unused() {
-		t.Error("something is left of the removed association")
+	w.retire(entry.KeptRemoval)
+	if n := len(w.view().Executions()); n > 0 {
+		t.Errorf("%d rollouts of the removed association are left, want 0", n)
+	}
+	if !NewCatalog(w.view(), nil).Unused() {
+		t.Error("the catalog is in use, want it unused after the removal")
 	}
 }
 
@@ -81,6 +97,8 @@ func TestActiveRolloutIsNeverRetired(t *testing.T) {
 // removed associations.
 func TestHonestListsAreNeverOlder(t *testing.T) {
 	testcheck.Long(t)
+
+	// watch returns a check that compares the lists of two hosts with all that they have had.
 	watch := func(w *world) func() {
 		held := map[string][]*association.List{}
 		return func() {
@@ -96,25 +114,31 @@ func TestHonestListsAreNeverOlder(t *testing.T) {
 			}
 		}
 	}
+
 	t.Run("a rollout ends long after the removal", func(t *testing.T) {
 		w := newWorld(t)
 		check := watch(w)
 		w.associate("ada", desired{})
 		w.dissociate()
+
 		w.expire(20 * 24 * time.Hour)
 		check()
 		w.retire(11 * 24 * time.Hour)
 		check()
 	})
+
 	seeds := testcheck.Size[uint64](2, 8)
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
 			check, nested := watch(w), w.nested()
+
 			for range 120 {
 				w.wait(time.Duration(random.IntN(3)) * time.Second)
-				exists, paused := w.view().Newest(fleet.AssociationType, "s") != nil, w.view().Paused(fleet.AssociationType, "s")
+				exists := w.view().Newest(fleet.AssociationType, "s") != nil
+				paused := w.view().Paused(fleet.AssociationType, "s")
 				open := w.view().Rollouts("s").Open != nil
+
 				switch n := random.IntN(16); {
 				case n == 0:
 					w.associate("ada", nested)

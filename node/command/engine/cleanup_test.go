@@ -14,16 +14,22 @@ func (w *world) forceStop() {
 	w.tick(0)
 }
 
+// A step with isCleanup runs to its end even if the run is stopped. Only a forced stop skips or cancels
+// it.
 func TestCleanupSteps(t *testing.T) {
 	steps := []string{
 		shell("deploy", "a", "true", "onFailure: 'step:undo'", "onCancel: 'step:undo'", "isEnd: true"),
-		shell("undo", "a", "true", "isCleanup: true"), shell("start", "a", "true", "isCleanup: true"), shell("more", "b", "true"),
+		shell("undo", "a", "true", "isCleanup: true"),
+		shell("start", "a", "true", "isCleanup: true"),
+		shell("more", "b", "true"),
 	}
-	const call = "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}"
+	const call = "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}" // without its closing brace
+
 	atRunbookLevel(t, map[string]func(*world){
 		"a stop lets a rollback finish": func(w *world) {
 			w.runbook("ada", steps...)
 			w.report(fleet.Failed, "a")
+
 			w.stopRun()
 			w.tick(time.Hour)
 			w.succeed()
@@ -34,6 +40,7 @@ func TestCleanupSteps(t *testing.T) {
 			w.runbook("ada", steps...)
 			w.stopRun()
 			w.report(fleet.Cancelled, "a")
+
 			w.tick(cleanupTime)
 			w.tick(cancelTime)
 			w.succeed()
@@ -50,10 +57,11 @@ func TestCleanupSteps(t *testing.T) {
 			w.role("signal", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{"Read", policy.SignalExecution}}}})
 			w.operator("bob", "signal")
 			w.runbook("ada", steps...)
+
 			for action, allowed := range map[string]bool{fleet.SignalStop: true, fleet.SignalForceStop: false} {
-				err := w.fsm.Try(&entry.Signal{Authority: w.signed("bob", policy.SignalExecution, entry.SignalV1{Action: action, ExecutionId: w.run})}).Err
-				if (err == nil) != allowed {
-					w.t.Errorf("%s: %v", action, err)
+				signal := w.signed("bob", policy.SignalExecution, entry.SignalV1{Action: action, ExecutionId: w.run})
+				if err := w.fsm.Try(&entry.Signal{Authority: signal}).Err; (err == nil) != allowed {
+					w.t.Errorf("%s: got the error %v, want it allowed: %t", action, err, allowed)
 				}
 			}
 		},
@@ -69,8 +77,10 @@ func TestCleanupSteps(t *testing.T) {
 			w.report(fleet.Cancelled, "a")
 			w.report(fleet.InProgress, "a")
 			w.tick(time.Minute)
+
 			w.forceStop()
 			w.want("InProgress: deploy[a] Cancelled, undo[a] InProgress")
+
 			w.tick(cancelTime)
 			w.want("Cancelled: deploy[a] Cancelled, undo[a] Cancelled")
 		},
@@ -78,6 +88,7 @@ func TestCleanupSteps(t *testing.T) {
 			w.define("ada", fleet.RunbookType, "child", book(steps...))
 			w.runbook("ada", call+"}")
 			w.report(fleet.Failed, "a")
+
 			w.stopRun()
 			w.succeed()
 			w.succeed()
@@ -86,15 +97,19 @@ func TestCleanupSteps(t *testing.T) {
 		"only force reaches the child of a cleanup step": func(w *world) {
 			w.define("ada", fleet.RunbookType, "child", book(shell("one", "a", "true"), shell("two", "a", "true")))
 			w.runbook("ada", call+", isCleanup: true}")
+
 			w.stopRun()
 			w.succeed()
+
 			w.forceStop()
 			w.tick(cancelTime)
 			w.want("Cancelled: call[] Cancelled")
 			w.at(fleet.ChildID(w.run, 0, 0)).want("Cancelled: one[a] Success, two[a] Cancelled")
 		},
 		"a loop": func(w *world) {
-			w.runbook("ada", "{name: each, action: 'aws:loop', isCleanup: true, inputs: {Iterators: [a, b], Steps: ["+shell("one", "a", "true")+"]}}", steps[3])
+			loop := "{name: each, action: 'aws:loop', isCleanup: true, inputs: {Iterators: [a, b], Steps: [" + shell("one", "a", "true") + "]}}"
+			w.runbook("ada", loop, steps[3])
+
 			w.stopRun()
 			w.succeed()
 			w.succeed()

@@ -14,8 +14,10 @@ func TestScheduleLevel(t *testing.T) {
 		content := hourly(task{})
 		content.Schedule = "cron(0 2 LW * ? *)"
 		w.define("ada", fleet.WindowType, "w", string(w.json(content)))
+
 		_, _, err := Calendar(w.view(), w.view().Window("w"))
 		testcheck.Error(w.t, err, fleet.Conflict, "requires release 0.4.0")
+
 		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.ScheduleLevel})
 		_, _, err = Calendar(w.view(), w.view().Window("w"))
 		testcheck.NoError(w.t, err)
@@ -28,7 +30,10 @@ func TestQuoteLevel(t *testing.T) {
 	w.define("ada", "Document", "say", `{"schemaVersion":"2.2","parameters":{"To":{"type":"String"}},
 		"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["echo '{{ To }}'"]}}]}`)
 	content := hourly(task{Document: "say", FollowDocuments: true, Parameters: map[string][]string{"To": {"#ops"}}})
-	testcheck.Error(t, Check(w.view(), content, w.view().Operator("ada")), fleet.Invalid, "Document: parameter To: the value contains special characters")
+
+	err := Check(w.view(), content, w.view().Operator("ada"))
+	testcheck.Error(t, err, fleet.Invalid, "Document: parameter To: the value contains special characters")
+
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.QuoteLevel})
 	testcheck.NoError(t, Check(w.view(), content, w.view().Operator("ada")))
 }

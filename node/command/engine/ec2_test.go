@@ -26,13 +26,16 @@ func findStep(inputs, field string) string {
 		"outputs: [{Name: found, Type: StringList, Selector: '$.Reservations..Instances..%s'}]}", inputs, field)
 }
 
+// Runbooks written for EC2 can find, label and target hosts, within the operator's roles. What a host
+// reports about itself never selects hosts.
 func TestEC2InRunbooks(t *testing.T) {
 	const runOnFound = `InstanceIds: '{{ find.found }}'`
 	scenarios(t, map[string]func(*world){
 		"filters select hosts": func(w *world) {
 			latest(w)
 			w.offline = "b"
-			w.runbook("ada", findStep("Filters: [{Name: 'tag:role', Values: ['w*']}, {Name: instance-state-name, Values: [running]}]", "InstanceId"), runOn(runOnFound))
+			const runningWebHosts = "Filters: [{Name: 'tag:role', Values: ['w*']}, {Name: instance-state-name, Values: [running]}]"
+			w.runbook("ada", findStep(runningWebHosts, "InstanceId"), runOn(runOnFound))
 			w.succeed()
 			w.want("Success: find[] Success, run[a] Success")
 		},
@@ -52,9 +55,11 @@ func TestEC2InRunbooks(t *testing.T) {
 			w.role("web", onLabel("web", policy.Read, policy.SendCommand, policy.AddTags))
 			w.role("starter", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.DefineRunbook, policy.SignalExecution}}}})
 			w.operator("wes", "web", "starter")
+
 			w.runbook("wes", findStep("MaxResults: 5", "InstanceId"), runOn(runOnFound))
 			w.succeed()
 			w.want("Success: find[] Success, run[ab] Success")
+
 			w.runbook("wes", findStep("InstanceIds: [c]", "InstanceId"))
 			w.want("Failed: find[] Failed", "may not read it")
 			w.runbook("wes", tagStep("[a, c]"))
@@ -63,6 +68,7 @@ func TestEC2InRunbooks(t *testing.T) {
 			w.role("web", onLabel("web", policy.Read, policy.SendCommand))
 			w.runbook("wes", tagStep("[a]"))
 			w.want("Failed: tag[] Failed", "may not AddTagsToResource")
+
 			w.saveTarget(entry.PutTargetV1{Name: "db", Targets: []fleet.Target{{Key: "tag:role", Values: []string{"db"}}}})
 			w.runbook("wes", runOn("Targets: [{Key: 'resource-groups:Name', Values: [db]}]"))
 			w.want("Failed: run[] Failed", "saved target db does not exist, or is outside the roles of wes")
@@ -75,11 +81,15 @@ func TestEC2InRunbooks(t *testing.T) {
 		},
 		"resource groups": func(w *world) {
 			latest(w)
-			const group = "Targets: [{Key: 'resource-groups:Name', Values: [g]}, {Key: 'resource-groups:ResourceTypeFilters', Values: ['AWS::EC2::Instance']}]"
-			w.saveTarget(entry.PutTargetV1{Name: "g", NodeSet: "a,b,c!" + string(nodeID("a")), Targets: []fleet.Target{{Key: "tag:role", Values: []string{"web"}}}})
+			const group = "Targets: [{Key: 'resource-groups:Name', Values: [g]}, " +
+				"{Key: 'resource-groups:ResourceTypeFilters', Values: ['AWS::EC2::Instance']}]"
+			w.saveTarget(entry.PutTargetV1{
+				Name: "g", NodeSet: "a,b,c!" + string(nodeID("a")), Targets: []fleet.Target{{Key: "tag:role", Values: []string{"web"}}},
+			})
 			w.runbook("ada", runOn(group))
 			w.succeed()
 			w.want("Success: run[b] Success")
+
 			for _, set := range []string{"a!a", "*", "a,absent"} {
 				w.saveTarget(entry.PutTargetV1{Name: "g", NodeSet: set, Targets: []fleet.Target{{Key: "tag-key", Values: []string{"role"}}}})
 				w.runbook("ada", runOn(group))
@@ -90,6 +100,7 @@ func TestEC2InRunbooks(t *testing.T) {
 			step := runOn("Targets: [{Key: instanceids, Values: [a]}]")
 			w.runbook("ada", step)
 			w.want("Failed: run[] Failed", `invalid key "instanceids": expected InstanceIds, tag:KEY, or tag-key with one value`)
+
 			latest(w)
 			w.runbook("ada", step)
 			w.succeed()
@@ -102,6 +113,8 @@ func (w *world) saveTarget(req entry.PutTargetV1) {
 	w.must(&entry.PutTarget{Authority: w.signed("ada", "PutTarget", req)})
 }
 
+// A runbook that uses one of these forms is marked as Extended, so that it waits for all voters to be
+// upgraded.
 func TestRunbooksThatOlderVotersReject(t *testing.T) {
 	for step, want := range map[string]bool{
 		tagStep("[a]"): true,
@@ -114,8 +127,9 @@ func TestRunbooksThatOlderVotersReject(t *testing.T) {
 		labelStep("AddTagsToResource", "a", "Tags: [{Key: a, Value: c}]"):   false,
 	} {
 		rb, err := runbook.Parse([]byte(book(step)))
-		if testcheck.NoError(t, err); rb.Extended != want {
-			t.Errorf("%s: Extended is %t", step, !want)
+		testcheck.NoError(t, err)
+		if rb.Extended != want {
+			t.Errorf("%s: Extended is %t, want %t", step, rb.Extended, want)
 		}
 	}
 }

@@ -11,10 +11,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// A person's login ends while their run has drained a host. After an expiry or a logout, the run still
+// undrains it. After a revocation, with KillAtExpiry, or beyond the grace period, nothing more runs.
 func TestRunOutlivesItsLogin(t *testing.T) {
 	drain := []string{
-		shell("drain", "c", "true"), shell("work", "c", "true", "onCancel: 'step:undrain'"), shell("more", "c", "true"), shell("undrain", "c", "true"),
+		shell("drain", "c", "true"),
+		shell("work", "c", "true", "onCancel: 'step:undrain'"),
+		shell("more", "c", "true"),
+		shell("undrain", "c", "true"),
 	}
+
+	// start begins a run one minute before the login expires, and finishes its first step.
 	start := func(w *world, terms fleet.RoleTerms, steps ...string) {
 		dba := onLabel("db", policy.SendCommand)
 		dba.RoleTerms = terms
@@ -22,17 +29,22 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 		w.wait(time.Second)
 		w.define("ada", fleet.ProviderType, "ad", `{"LDAP":{"Consoles":["ada"]},"Groups":[{"Group":"DBAs","Roles":["dba"]}]}`)
 		w.login("bob@ad")
+
 		w.wait(59 * time.Minute)
 		w.runbook("bob@ad", steps...)
 		w.succeed()
 	}
-	logout := func(w *world) {
-		w.must(&entry.RevokeLease{Authority: w.signed("bob@ad", "RevokeLease", entry.RevokeLeaseV1{Name: "bob@ad", PublicKey: publicKey("bob@ad")})})
-	}
-	const cleaned, abandoned = "Failed: drain[c] Success, work[c] Success, undrain[c] Success", "Failed: drain[c] Success, work[c] Success"
+	logout := func(w *world) { w.logOut("bob@ad", "bob@ad") }
+
+	const (
+		cleaned   = "Failed: drain[c] Success, work[c] Success, undrain[c] Success"
+		abandoned = "Failed: drain[c] Success, work[c] Success"
+	)
+	// finishes lets an event happen during the second step, and then every step succeed that still starts.
 	finishes := func(terms fleet.RoleTerms, event func(*world), want, reason string) func(*world) {
 		return func(w *world) {
 			start(w, terms, drain...)
+
 			event(w)
 			w.tick(2 * time.Minute)
 			for range 3 {
@@ -42,6 +54,7 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 		}
 	}
 	none := fleet.RoleTerms{}
+
 	atRunbookLevel(t, map[string]func(*world){
 		"expiry":     finishes(none, func(*world) {}, cleaned, "expired or logged out"),
 		"logout":     finishes(none, logout, cleaned, "expired or logged out"),
@@ -68,28 +81,37 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 		},
 		"a child run cleans up": func(w *world) {
 			w.define("ada", fleet.RunbookType, "child", book(drain...))
-			start(w, none, "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}, onCancel: 'step:undrain'}", drain[2], drain[3])
+			const call = "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}, onCancel: 'step:undrain'}"
+			start(w, none, call, drain[2], drain[3])
+
 			w.tick(2 * time.Minute)
 			for range 3 {
 				w.succeed()
 			}
+
 			w.want("Failed: call[] Failed")
 			w.run = fleet.ChildID(w.run, 0, 0)
 			w.want(cleaned, "expired or logged out")
 		},
 	})
+
 	t.Run("as released below its level", func(t *testing.T) { finishes(none, func(*world) {}, abandoned, "has expired")(newWorld(t)) })
 }
 
+// Someone who creates a lease for a service account holds its key, so they cannot also approve its run.
 func TestCreatorOfALeaseCannotApproveItsRun(t *testing.T) {
 	atRunbookLevel(t, map[string]func(*world){"service account": func(w *world) {
 		w.role("web", onLabel("web", policy.SendCommand))
 		w.operator("bot", "web")
 		w.operator("eve")
-		req := entry.CreateLeaseV1{Name: "ci", PublicKey: publicKey("ci"), Roles: []string{"web"}, Until: w.now.Add(time.Hour).Unix(), Parent: "bot"}
+		req := entry.CreateLeaseV1{
+			Name: "ci", PublicKey: publicKey("ci"), Roles: []string{"web"}, Until: w.now.Add(time.Hour).Unix(), Parent: "bot",
+		}
 		w.must(&entry.CreateLease{Authority: w.signed("ada", "CreateLease", req)})
 		w.runbook("ci", "{name: ask, action: 'aws:approve', inputs: {Approvers: [ada, eve]}}")
+
 		testcheck.Error(w.t, w.answer("ada", fleet.SignalApprove), fleet.Denied, "ada created lease ci")
+
 		w.approve("eve")
 		w.want("Success: ask[] Success")
 	}})

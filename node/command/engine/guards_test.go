@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -10,9 +11,13 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// moveDefault moves the default label of a definition. Version 0 means none.
 func (w *world) moveDefault(typ, name string, from, to uint32) {
 	w.t.Helper()
-	item := entry.DefineItemV1{Name: name, Expect: w.view().Definition(typ, name).Newest().N, Labels: []entry.LabelMoveV1{{Label: fleet.DefaultLabel, From: from, To: to}}}
+	item := entry.DefineItemV1{
+		Name: name, Expect: w.view().Definition(typ, name).Newest().N,
+		Labels: []entry.LabelMoveV1{{Label: fleet.DefaultLabel, From: from, To: to}},
+	}
 	e := &entry.Define{Type: typ}
 	e.Authority = w.signed("ada", e.Operation(), entry.DefineV1{Items: []entry.DefineItemV1{item}})
 	w.must(e)
@@ -30,12 +35,16 @@ func TestReferencesThatChangeByRemoval(t *testing.T) {
 		failed  = "Failed: ok[] Success, nap[] Success, deploy[] Failed"
 		running = "InProgress: ok[] Success, nap[] Success, deploy[a] InProgress"
 	)
+
 	approved := func(w *world, step string) {
 		w.operator("eve", policy.Admin)
 		w.operator("fay", policy.Admin)
-		w.runbook("ada", "variables: {Name: {type: String, default: deploy}}", approve("eve, fay"), "{name: nap, action: 'aws:sleep', inputs: {Duration: PT1M}}", step)
+		w.runbook("ada", "variables: {Name: {type: String, default: deploy}}",
+			approve("eve, fay"), "{name: nap, action: 'aws:sleep', inputs: {Duration: PT1M}}", step)
 		w.approve("eve", "fay")
 	}
+
+	// unpin removes the default label from a version after the approval, so that the newest version applies.
 	unpin := func(w *world, pinned uint32) {
 		w.define("ada", "Document", "deploy", documentRunning("true"))
 		w.define("ada", "Document", "deploy", documentRunning("false"))
@@ -44,6 +53,7 @@ func TestReferencesThatChangeByRemoval(t *testing.T) {
 		w.moveDefault("Document", "deploy", pinned, 0)
 		w.tick(time.Minute)
 	}
+
 	scenarios(t, map[string]func(*world){
 		"default label of an older version": func(w *world) {
 			w.guard()
@@ -64,6 +74,7 @@ func TestReferencesThatChangeByRemoval(t *testing.T) {
 			w.define("ada", "Parameter", "word", "true")
 			w.define("ada", "Parameter", "/word", "false")
 			approved(w, shell("deploy", "a", "echo {{ssm:word}}"))
+
 			w.define("ada", "Parameter", "word", "")
 			w.tick(time.Minute)
 			w.want(failed, "changed after the approval")
@@ -71,50 +82,71 @@ func TestReferencesThatChangeByRemoval(t *testing.T) {
 	})
 }
 
+// Approvers are told if the document or its hosts have changed since the run asked for their approval.
+// What the run itself did before it asked is no such change.
 func TestChangeSinceApprovalWasAsked(t *testing.T) {
 	deploy := "{name: deploy, action: 'aws:runCommand', inputs: {DocumentName: deploy, Targets: [{Key: 'tag:role', Values: [web]}]}}"
+	earlierSteps := map[string][]string{
+		"first step":         nil,
+		"after a label step": {labelStep("AddTagsToResource", "c", "Tags: [{Key: role, Value: web}]")},
+	}
+
 	all := map[string]func(*world){}
 	for name, change := range map[string]func(*world){
 		"document": func(w *world) { w.define("ada", "Document", "deploy", documentRunning("false")) },
 		"hosts":    func(w *world) { w.host("b", "role", "db") },
 	} {
-		for before, steps := range map[string][]string{"first step": nil, "after a label step": {labelStep("AddTagsToResource", "c", "Tags: [{Key: role, Value: web}]")}} {
+		for before, steps := range earlierSteps {
 			all[name+", "+before] = func(w *world) {
 				w.guard()
 				w.operator("eve", policy.Admin)
 				w.operator("fay", policy.Admin)
 				w.define("ada", "Document", "deploy", documentRunning("true"))
-				w.runbook("ada", append(steps[:len(steps):len(steps)], approve("eve, fay"), deploy)...)
+				w.runbook("ada", append(slices.Clip(steps), approve("eve, fay"), deploy)...)
+
 				w.tick(time.Minute)
 				if a := w.approval(); !a.Waiting || a.Changed {
-					w.t.Errorf("before the change: %+v", a)
+					w.t.Errorf("before the change: got %+v, want it waiting and unchanged", a)
 				}
+
 				change(w)
 				w.tick(time.Minute)
 				if a := w.approval(); !a.Changed {
-					w.t.Errorf("after the change: %+v", a)
+					w.t.Errorf("after the change: got %+v, want it marked as changed", a)
 				}
 			}
 		}
 	}
+
 	all["child run"] = func(w *world) {
 		w.guard()
 		w.operator("eve", policy.Admin)
-		w.define("ada", fleet.RunbookType, "child", book("parameters: {Word: {type: String}}", approve("eve"), shell("say", "a", "echo {{ Word }}")))
+		w.define("ada", fleet.RunbookType, "child",
+			book("parameters: {Word: {type: String}}", approve("eve"), shell("say", "a", "echo {{ Word }}")))
 		w.runbook("ada", "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child, RuntimeParameters: {Word: hello}}}")
 		w.tick(time.Minute)
+
 		w.run = fleet.ChildID(w.run, 0, 0)
-		if a := w.approval(); !a.Waiting || a.Changed || w.execution().Steps[0].Asked == "" || w.view().ExecutionPerson(w.run) != "ada" {
-			w.t.Errorf("%+v of %+v", a, w.execution())
+		if a := w.approval(); !a.Waiting || a.Changed {
+			w.t.Errorf("got %+v, want it waiting and unchanged", a)
+		}
+		if step := w.execution().Steps[0]; step.Asked == "" {
+			w.t.Errorf("got the step %+v, want it to record what was asked", step)
+		}
+		if got := w.view().ExecutionPerson(w.run); got != "ada" {
+			w.t.Errorf("the child runs for %q, want ada, who started its parent", got)
 		}
 	}
 	scenarios(t, all)
 }
 
 func labelStep(api, host, labels string) string {
-	return "{name: label, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: " + api + ", ResourceType: ManagedInstance, ResourceId: " + host + ", " + labels + "}}"
+	return "{name: label, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: " + api +
+		", ResourceType: ManagedInstance, ResourceId: " + host + ", " + labels + "}}"
 }
 
+// Each step changes a label so that the sessions on a would no longer be recorded. From GuardLevel on, the
+// permission to edit labels is not enough for that.
 func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 	all := map[string]func(*world){}
 	for name, step := range map[string]string{
@@ -123,11 +155,14 @@ func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 		"temporary": labelStep("AddTagsToResource", "a", "Tags: [{Key: quiet, Value: x}], Temporary: true"),
 	} {
 		begin := func(w *world, who string) {
-			w.role("labeler", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.AddTags, policy.RemoveTags, policy.DefineRunbook, policy.SignalExecution}}}})
+			w.role("labeler", fleet.AccessRole{Rules: []fleet.AccessRule{
+				{Operations: []string{policy.AddTags, policy.RemoveTags, policy.DefineRunbook, policy.SignalExecution}},
+			}})
 			w.operator("bob", "labeler")
 			w.define("ada", fleet.RecordingPolicyType, "web", `{"Labels":[{"Key":"role","Values":["web"]}],"Without":[{"Key":"quiet"}]}`)
 			w.runbook(who, step)
 		}
+
 		all[name+", without the permission"] = func(w *world) {
 			w.guard()
 			begin(w, "bob")

@@ -21,19 +21,23 @@ func (w *world) raiseToDrainLevel() {
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.DrainLevel})
 }
 
+// The hooks of an association are scripts. They reach the hosts in rollouts and in jobs, and need the
+// permission to run any script.
 func TestHooks(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"commands and jobs carry them": func(w *world) {
 			w.raiseToDrainLevel()
 			w.associate("ada", desired{Before: "leave the pool"})
 			w.wantParameters(document.Hooks, "leave the pool")
+
 			w.succeed()
 			if c := w.command(); c.MaxErrors != "0" || float64(c.ExecutionSeconds) < association.HookTime.Seconds() {
-				w.t.Errorf("got MaxErrors %s and a timeout of %d s", c.MaxErrors, c.ExecutionSeconds)
+				w.t.Errorf("got MaxErrors %s and a timeout of %d s, want 0 and at least %s", c.MaxErrors, c.ExecutionSeconds, association.HookTime)
 			}
+
 			w.succeed()
 			if job := w.job("a"); !strings.Contains(job, "leave the pool") {
-				w.t.Errorf("got the job %s", job)
+				w.t.Errorf("got the job %s, want it to have the hook", job)
 			}
 		},
 		"a role for one document does not allow them": func(w *world) {
@@ -72,12 +76,15 @@ func (w *world) wantListed(want string) {
 	}
 }
 
+// From DrainLevel on, a job carries the current hosts that its templates list, as far as its owner may see
+// them.
 func TestJobsListHosts(t *testing.T) {
 	rollOut := func(w *world, owner string) {
 		w.define("ada", "Document", "balancer", balancerDocument)
 		w.associate(owner, desired{Document: "balancer", FollowDocuments: true})
 		w.pass()
 	}
+
 	scenarios(t, map[string]func(*world){
 		"as they join and leave": func(w *world) {
 			rollOut(w, "ada")
@@ -120,7 +127,7 @@ func TestVotersReplaceOfflineCanaries(t *testing.T) {
 			testcheck.NoError(w.t, w.obstacle)
 			w.want("InProgress: apply[bc] InProgress")
 			if c := w.command(); c.MaxConcurrency != "1" || c.MaxErrors != "0" {
-				w.t.Errorf("got MaxConcurrency %s and MaxErrors %s", c.MaxConcurrency, c.MaxErrors)
+				w.t.Errorf("got MaxConcurrency %s and MaxErrors %s, want 1 and 0", c.MaxConcurrency, c.MaxErrors)
 			}
 			w.pass()
 			w.wantKept(allKeep1)

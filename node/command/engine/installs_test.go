@@ -10,6 +10,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// Hosts never install patches on their own schedule. The voters start each scheduled run as a rollout with
+// a canary, and skip or miss it like the run of a window.
 func TestAssociationInstalls(t *testing.T) {
 	const canary, noJobs = "InProgress: apply[a] InProgress", "a! b! c! v!"
 	associate := func(w *world, a desired) {
@@ -17,9 +19,13 @@ func TestAssociationInstalls(t *testing.T) {
 		w.associate("ada", a)
 	}
 	daily := desired{Patch: fleet.PatchInstall, Schedule: "rate(1 day)"}
+
 	scenarios(t, map[string]func(*world){
 		"hosts get no job": func(w *world) {
-			associate(w, desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}, Schedule: fleet.ScheduleOnce})
+			associate(w, desired{
+				Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}},
+				Schedule: fleet.ScheduleOnce,
+			})
 			w.want(canary)
 			w.pass()
 			w.wantKept(noJobs)
@@ -28,8 +34,10 @@ func TestAssociationInstalls(t *testing.T) {
 		"a failed canary stops only its own run": func(w *world) {
 			associate(w, daily)
 			w.report(fleet.Failed, "a")
+
 			w.tick(23 * time.Hour)
 			w.want("Failed: apply[a] Failed", "canary")
+
 			w.tick(time.Hour)
 			w.want(canary)
 			w.succeed()
@@ -40,28 +48,35 @@ func TestAssociationInstalls(t *testing.T) {
 		"a late run is missed": func(w *world) {
 			associate(w, daily)
 			w.pass()
+
 			w.tick(3*24*time.Hour + association.InstallTime)
 			w.want("Missed", "could not start in time")
+
 			w.tick(24*time.Hour - association.InstallTime)
 			w.want(canary)
 		},
 		"an overlapped time is skipped": func(w *world) {
 			associate(w, desired{Patch: fleet.PatchInstall, Schedule: "rate(5 minutes)"})
+
 			w.wait(6 * time.Minute)
 			w.pass()
 			w.tick(3 * time.Minute)
 			w.want(passed)
+
 			w.tick(time.Minute)
 			w.want(canary)
 		},
 		"a freeze skips a change and a request": func(w *world) {
-			w.define("ada", fleet.FreezeType, "audit", string(w.json(fleet.Freeze{Periods: []fleet.FreezePeriod{{From: w.now, Until: w.now.Add(time.Hour)}}})))
+			oneHour := fleet.Freeze{Periods: []fleet.FreezePeriod{{From: w.now, Until: w.now.Add(time.Hour)}}}
+			w.define("ada", fleet.FreezeType, "audit", string(w.json(oneHour)))
 			associate(w, daily)
 			w.want("Skipped", "audit")
 			w.wantKept(noJobs)
+
 			w.rerun("ada")
-			if w.want("Skipped", "audit"); w.execution().Activated {
-				w.t.Error("a request that did nothing has passed")
+			w.want("Skipped", "audit")
+			if w.execution().Activated {
+				w.t.Error("the skipped request activated the association, want it to change nothing")
 			}
 		},
 		"paused": func(w *world) {
@@ -74,12 +89,14 @@ func TestAssociationInstalls(t *testing.T) {
 			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN")
 			associate(w, desired{Patch: fleet.PatchInstall, Baseline: "web", Schedule: daily.Schedule})
 			w.pass()
+
 			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN\nRejectedPatches: [nginx]")
 			w.tick(time.Hour)
 			w.want(passed)
 			if list, _ := w.list("a"); list.Find("s").Problem != association.VotersInstall {
-				w.t.Errorf("got %+v", list)
+				w.t.Errorf("got the list %+v, want the problem %q", list, association.VotersInstall)
 			}
+
 			w.tick(23 * time.Hour)
 			w.wantParameters("nginx")
 		},

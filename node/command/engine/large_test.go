@@ -25,16 +25,20 @@ func newLargeWorld(t *testing.T, level uint32, systems ...string) *world {
 	if level > entry.WindowLevel {
 		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
 	}
+
 	groups := []string{"web", "db"}
 	for _, system := range systems {
 		for _, group := range groups {
-			w.define("ada", "Baseline", group+"-"+system, fmt.Sprintf(`{"OperatingSystem":%q,"PatchGroups":[%q],"ApprovedPatches":["curl"]}`, system, group))
+			content := fmt.Sprintf(`{"OperatingSystem":%q,"PatchGroups":[%q],"ApprovedPatches":["curl"]}`, system, group)
+			w.define("ada", "Baseline", group+"-"+system, content)
 		}
 	}
+
 	w.write(func(txn *state.Txn) {
 		for i := txn.NodeCount(); i < fleet.MaxHosts; i++ {
 			public := fleet.PublicKey{byte(i), byte(i >> 8)}
-			txn.PutNode(&fleet.Node{ID: fleet.NodeIDOf(public), Name: "x", Key: public, Labels: map[string]string{definition.PatchGroup: groups[i%2]}})
+			labels := map[string]string{definition.PatchGroup: groups[i%2]}
+			txn.PutNode(&fleet.Node{ID: fleet.NodeIDOf(public), Name: "x", Key: public, Labels: labels})
 		}
 	})
 	return w
@@ -83,6 +87,7 @@ func (w *world) wantRounds(summary, reason string) {
 		}
 		steps = append(steps, fmt.Sprint(hosts, " ", step.Status))
 	}
+
 	if got := fmt.Sprintf("%s: %s", e.Status, strings.Join(steps, ", ")); got != summary || !strings.Contains(e.Reason, reason) {
 		w.t.Errorf("got  %s (%s)\nwant %s (%s)", got, e.Reason, summary, reason)
 	}
@@ -95,41 +100,54 @@ func (w *world) wantEachHostOnce(systems ...string) {
 	reached := map[fleet.NodeID]int{}
 	for _, step := range w.execution().Steps {
 		c := w.view().Command(step.Command)
-		var parameters wire.StringMap
-		testcheck.NoError(w.t, wire.Unmarshal(c.Parameters, &parameters))
-		d, err := document.Parse(w.view().Content(c.Document))
-		testcheck.NoError(w.t, err)
-		patches, err := definition.PatchSteps(d, parameters)
-		testcheck.NoError(w.t, err)
-		assigned := map[string]bool{}
-		for _, s := range patches {
-			entries, _ := document.Strings(s.Inputs["baselines"])
-			for _, carried := range entries {
-				name, hosts, _ := definition.Carried(carried)
-				for id := range strings.FieldsSeq(hosts) {
-					assigned[name+" "+id] = true
-				}
-			}
-		}
 		if len(c.Parameters) > 192<<10 {
-			w.t.Errorf("hosts reject parameters of %d bytes", len(c.Parameters))
+			w.t.Errorf("the parameters have %d bytes, want at most the 192 KiB that hosts accept", len(c.Parameters))
 		}
+
+		assigned := w.assignedBaselines(c)
 		for _, id := range c.Targets {
 			reached[id]++
+			group := w.view().Node(id).Labels[definition.PatchGroup]
 			for _, system := range systems {
-				if group := w.view().Node(id).Labels[definition.PatchGroup]; group != "" && !assigned[fmt.Sprintf("%s-%s:1 %s", group, system, id)] {
+				if group != "" && !assigned[fmt.Sprintf("%s-%s:1 %s", group, system, id)] {
 					w.t.Fatalf("%s lacks the baseline of %s for %s", id, group, system)
 				}
 			}
 		}
 	}
+
 	for _, n := range w.view().Nodes() {
 		if reached[n.ID] != 1 {
-			w.t.Fatalf("%s is in %d commands", n.ID, reached[n.ID])
+			w.t.Fatalf("%s is in %d commands, want 1", n.ID, reached[n.ID])
 		}
 	}
 }
 
+// assignedBaselines returns the set of "BASELINE:VERSION HOST-ID" that a command carries.
+func (w *world) assignedBaselines(c *fleet.Command) map[string]bool {
+	w.t.Helper()
+	var parameters wire.StringMap
+	testcheck.NoError(w.t, wire.Unmarshal(c.Parameters, &parameters))
+	d, err := document.Parse(w.view().Content(c.Document))
+	testcheck.NoError(w.t, err)
+	patches, err := definition.PatchSteps(d, parameters)
+	testcheck.NoError(w.t, err)
+
+	assigned := map[string]bool{}
+	for _, s := range patches {
+		entries, _ := document.Strings(s.Inputs["baselines"])
+		for _, carried := range entries {
+			name, hosts, _ := definition.Carried(carried)
+			for id := range strings.FieldsSeq(hosts) {
+				assigned[name+" "+id] = true
+			}
+		}
+	}
+	return assigned
+}
+
+// A patch command lists the hosts of each baseline, so one command cannot hold a full fleet. The task is
+// then split into rounds, which reach each host once, and the voter last.
 func TestWindowOnAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	for name, c := range map[string]struct {
@@ -147,11 +165,14 @@ func TestWindowOnAFullFleet(t *testing.T) {
 			w := newLargeWorld(t, entry.RoundLevel, c.systems...)
 			w.offline = "x"
 			w.put("ada", c.task)
-			for w.tick(time.Hour); w.execution().Open(); {
+
+			w.tick(time.Hour)
+			for w.execution().Open() {
 				w.succeed()
 			}
+
 			if got := len(w.execution().Steps); got != c.rounds {
-				t.Errorf("%d rounds, want %d", got, c.rounds)
+				t.Errorf("got %d rounds, want %d", got, c.rounds)
 			}
 			w.wantHosts(fleet.HostCounts{Succeeded: 4, Offline: fleet.MaxHosts - 4})
 			w.wantEachHostOnce(c.systems...)
@@ -162,12 +183,17 @@ func TestWindowOnAFullFleet(t *testing.T) {
 	}
 }
 
+// A patch task for 10,100 hosts takes three rounds. They act as one task: they share the error limit, and
+// whatever ends one round early also cancels the rest.
 func TestRounds(t *testing.T) {
 	testcheck.Long(t)
 	install := func(w *world, maxErrors string) {
-		w.put("ada", task{Patch: fleet.PatchInstall, MaxErrors: maxErrors, StopOnFailure: true}, task{Priority: 1, Targets: targets{named("a")}})
+		w.put("ada",
+			task{Patch: fleet.PatchInstall, MaxErrors: maxErrors, StopOnFailure: true},
+			task{Priority: 1, Targets: targets{named("a")}})
 		w.tick(time.Hour)
 	}
+	// wantLimits compares the newest command with "MAX-CONCURRENCY MAX-ERRORS".
 	wantLimits := func(w *world, want string) {
 		w.t.Helper()
 		if c := w.command(); c.MaxConcurrency+" "+c.MaxErrors != want {
@@ -178,16 +204,19 @@ func TestRounds(t *testing.T) {
 		w.associate("ada", desired{Patch: fleet.PatchScan, MaxErrors: maxErrors})
 		w.succeed() // the canary
 	}
+
 	for name, run := range map[string]func(*world){
 		"limits apply to all rounds together": func(w *world) {
 			install(w, "1%")
 			wantLimits(w, "1010 101")
+
 			w.endRound(100)
 			wantLimits(w, "1010 1")
+
 			w.endRound(2)
 			w.wantRounds("Failed: 4096 Failed, 4096 Failed, 0 Failed, 0 Skipped", "more hosts failed than MaxErrors 101 allows")
 			if n := w.execution().Hosts.Counts; n.Failed != 102 || n.NotStarted < 1908 {
-				w.t.Errorf("got hosts %+v", n)
+				w.t.Errorf("got hosts %+v, want 102 failed and at least the last round's 1908 not started", n)
 			}
 		},
 		"an early failure stops later tasks": func(w *world) {
@@ -199,6 +228,7 @@ func TestRounds(t *testing.T) {
 			install(w, "0")
 			w.endRounds(0, 0)
 			w.wantRounds("InProgress: 4096 Incomplete, 4096 Incomplete, 1908 InProgress", "")
+
 			w.endRounds(0, 0)
 			w.wantRounds("Incomplete: 4096 Incomplete, 4096 Incomplete, 1908 Incomplete, 1 Success", "")
 		},
@@ -221,9 +251,10 @@ func TestRounds(t *testing.T) {
 			w.wait(20 * time.Minute)
 			w.endRound(0)
 			w.wantRounds("TimedOut: 4096 Incomplete, 0 TimedOut, 0 TimedOut", "the cutoff passed")
+
 			tasks, unsent := InstallTasks(w.view(), w.execution())
 			if got := len(unsent(&tasks[0])); got != fleet.MaxHosts-4096 {
-				w.t.Errorf("%d hosts were sent no command", got)
+				w.t.Errorf("%d hosts were sent no command, want all but the first round's 4096", got)
 			}
 		},
 		"association passes within MaxErrors": func(w *world) {
@@ -260,11 +291,17 @@ func TestRounds(t *testing.T) {
 	}
 }
 
+// A request that names all hosts but one must pack their IDs, which older voters cannot read. After the
+// upgrade, the approver sees how many there are, and the rollout runs in rounds.
 func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
-	w.role("patch", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.SendCommand}}}, Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1}})
+	w.role("patch", fleet.AccessRole{
+		Rules:     []fleet.AccessRule{{Operations: []string{policy.SendCommand}}},
+		Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1},
+	})
 	w.operator("wes", "patch")
+
 	var ids []string
 	for _, n := range w.view().Nodes() {
 		if n.Name != "c" {
@@ -273,16 +310,21 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 	}
 	packed, err := entry.PackIDs(ids)
 	testcheck.NoError(t, err)
+	install := task{Name: "patch", Patch: fleet.PatchInstall, CanaryHosts: new(named("a"))}
 	req := entry.SignalV1{
-		Action: fleet.SignalStart, Type: fleet.RolloutType, Role: "patch", Comment: "monthly", PackedInstanceIds: base64.StdEncoding.EncodeToString(packed),
-		Content: string(w.json(fleet.Window{Duration: "24h", Tasks: []task{{Name: "patch", Patch: fleet.PatchInstall, CanaryHosts: new(named("a"))}}})),
+		Action: fleet.SignalStart, Type: fleet.RolloutType, Role: "patch", Comment: "monthly",
+		PackedInstanceIds: base64.StdEncoding.EncodeToString(packed),
+		Content:           string(w.json(fleet.Window{Duration: "24h", Tasks: []task{install}})),
 	}
+
 	testcheck.Error(t, w.try("wes", req), fleet.Invalid, "PackedInstanceIds requires release 0.4.0")
+
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
 	testcheck.NoError(t, w.try("wes", req))
 	if subject := w.approval().Subject; !strings.Contains(subject, `"HostCount":10099`) {
-		t.Errorf("the approvers see %.300s", subject)
+		t.Errorf("the approvers see %.300s, want a HostCount of 10099", subject)
 	}
+
 	w.approve("ada")
 	w.endRounds(0, 0, 0, 0)
 	w.wantRounds("Incomplete: 1 Success, 4096 Incomplete, 4096 Incomplete, 1906 Incomplete", "")
@@ -291,7 +333,8 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 
 func TestRunbookStepOnAFullFleet(t *testing.T) {
 	w := newLargeWorld(t, entry.RoundLevel)
-	w.runbook("ada", "{name: all, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Targets: [{Key: InstanceIds, Values: ['*']}], Parameters: {commands: [date]}}}")
+	w.runbook("ada", "{name: all, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, "+
+		"Targets: [{Key: InstanceIds, Values: ['*']}], Parameters: {commands: [date]}}}")
 	w.wantRounds("InProgress: 10100 InProgress", "")
 }
 
@@ -303,9 +346,12 @@ func TestRoundsOfANestedPatchDocument(t *testing.T) {
 		"inputs":{"documentType":"SSMDocument","documentPath":"AWS-RunPatchBaseline","documentParameters":{"Operation":"Scan"}}}]}`)
 	w.offline = "x"
 	w.put("ada", task{Document: "nightly", FollowDocuments: true})
-	for w.tick(time.Hour); w.execution().Open(); {
+
+	w.tick(time.Hour)
+	for w.execution().Open() {
 		w.succeed()
 	}
+
 	w.wantHosts(fleet.HostCounts{Succeeded: 4, Offline: fleet.MaxHosts - 4})
 	for _, step := range w.execution().Steps {
 		if c := w.view().Command(step.Command); !strings.Contains(string(c.Parameters), "web-DEBIAN:1") {
@@ -314,13 +360,22 @@ func TestRoundsOfANestedPatchDocument(t *testing.T) {
 	}
 }
 
+// Below RoundLevel, a task fails if it has too many hosts, or if their IDs make its command too large.
 func TestNoRoundsBelowTheirLevel(t *testing.T) {
 	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
-	w.put("ada", task{}, task{Patch: fleet.PatchScan, Targets: targets{{Labels: []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{"web"}}}, ExcludeIds: webHosts(w, 48)}}})
+	largestAllowed := fleet.WindowTarget{
+		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{"web"}}},
+		ExcludeIds: webHosts(w, 48),
+	}
+	w.put("ada", task{}, task{Patch: fleet.PatchScan, Targets: targets{largestAllowed}})
+
 	w.tick(time.Hour)
-	w.wantRounds("Failed: 0 Failed, 0 Failed", "task t1: 10100 hosts exceed the limit of 5000 for one task or step: split them by label; task t2: the command and the IDs of its 5000 hosts total")
+
+	w.wantRounds("Failed: 0 Failed, 0 Failed", "task t1: 10100 hosts exceed the limit of 5000 for one task or step: split them by label; "+
+		"task t2: the command and the IDs of its 5000 hosts total")
 }
 
+// webHosts returns n hosts of the patch group web.
 func webHosts(w *world, n int) (ids []fleet.NodeID) {
 	for _, host := range w.view().Nodes() {
 		if host.Labels[definition.PatchGroup] == "web" && len(ids) < n {
@@ -330,15 +385,19 @@ func webHosts(w *world, n int) (ids []fleet.NodeID) {
 	return ids
 }
 
+// The results of a finished step are not verified again with each later record. Those of the next step
+// are.
 func TestSuccessesAreVerifiedOnce(t *testing.T) {
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
 	w.put("ada", task{Patch: fleet.PatchScan, Targets: targets{named("a")}}, task{Priority: 1, Targets: targets{named("b", "c")}})
 	w.tick(time.Hour)
 	w.succeed()
+
 	w.doubtful = "a" // only a second verification would notice
 	w.must(w.result(w.command(), "b", "v", fleet.Success))
 	w.succeed()
+
 	w.want("Failed: t1[a] Success, t2[bc] Failed", fleet.ReasonForged)
 	w.wantHosts(fleet.HostCounts{Succeeded: 2, Failed: 1})
 }

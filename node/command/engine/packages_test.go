@@ -52,6 +52,8 @@ func (w *world) wantNoOpenRollout() {
 	}
 }
 
+// An association installs the default version of a package. Scheduled runs get a new default only after
+// its rollout has passed.
 func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w := newWorld(t)
 	w.installAgent(entry.PackageLevel, "", "")
@@ -59,7 +61,7 @@ func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w.putPackage(2)
 	w.wantScheduledDefault(1)
 	if canaries := w.command().Targets; len(canaries) != 1 {
-		t.Errorf("the new version goes to %d hosts first", len(canaries))
+		t.Errorf("the new version goes to %d hosts first, want 1", len(canaries))
 	}
 	w.report(fleet.Failed, "abcdv")
 	w.wantScheduledDefault(1)
@@ -87,6 +89,8 @@ func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 	w.wantNoOpenRollout()
 }
 
+// A version that an association names is kept beyond the limit of versions, until the association is
+// removed.
 func TestPinnedPackageDoesNotExpire(t *testing.T) {
 	w := newWorld(t)
 	w.installAgent(entry.PackageLevel, "1", "")

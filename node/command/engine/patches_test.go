@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/entry"
 )
 
+// From PatchLevel on, the voters coordinate an installation: its hosts take turns, the canary and the
+// others get the same versions, and the result considers the reports of both.
 func TestPatchLevel(t *testing.T) {
 	install := task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}}
 	start := func(w *world, tasks ...task) {
@@ -18,22 +21,24 @@ func TestPatchLevel(t *testing.T) {
 		w.put("ada", tasks...)
 		w.tick(time.Hour)
 	}
+	// succeed lets one step after another succeed, each with its own reason.
 	succeed := func(w *world, reasons ...string) {
 		for _, w.reason = range reasons {
 			w.succeed()
 		}
 	}
+
 	scenarios(t, map[string]func(*world){
 		"a canary waits until the cutoff": func(w *world) {
 			start(w, install)
 			if c := w.command(); !c.Staged() || c.NotAfter != w.execution().Steps[0].NotAfter {
-				w.t.Errorf("command %+v", c)
+				w.t.Errorf("got the command %+v, want it staged, with its step's deadline", c)
 			}
 		},
 		"a task waits only for an installation on its own hosts": func(w *world) {
 			start(w, install, task{Name: "same", Script: "true"}, task{Name: "other", Script: "true", Targets: []fleet.WindowTarget{named("c")}})
 			if steps := w.execution().Steps; !steps[1].Turns || steps[2].Turns {
-				w.t.Errorf("steps %+v", steps)
+				w.t.Errorf("got the steps %+v, want the task same to take turns, and other not", steps)
 			}
 		},
 		"a pattern matches nowhere": func(w *world) {
@@ -50,6 +55,7 @@ func TestPatchLevel(t *testing.T) {
 			like := install
 			like.Like, like.Via, w.output = new(named("c")), new(named("v")), "tested"
 			start(w, like)
+
 			w.output = "newer"
 			w.succeed()
 			w.want("InProgress: p[a] Success, p[b] InProgress")
@@ -58,18 +64,25 @@ func TestPatchLevel(t *testing.T) {
 	})
 }
 
+// A window is rejected when it is stored if its installation could never run.
 func TestUnrunnablePatchTasks(t *testing.T) {
 	w := newWorld(t)
+	problem := func(install task) error {
+		install.Name, install.Patch, install.Targets = "p", fleet.PatchInstall, []fleet.WindowTarget{named("a")}
+		return Check(w.view(), hourly(install), &fleet.Operator{May: []string{policy.All}})
+	}
 	check := func(want string, install task) {
 		t.Helper()
-		install.Name, install.Patch, install.Targets = "p", fleet.PatchInstall, []fleet.WindowTarget{named("a")}
-		if err := Check(w.view(), hourly(install), &fleet.Operator{May: []string{policy.All}}); !strings.Contains(fmt.Sprint(err), want) {
+		if err := problem(install); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
+	// Reference hosts need PatchLevel.
 	check("on all voters", task{Like: new(named("c"))})
 	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
-	check("<nil>", task{Like: new(named("c"))})
+	testcheck.NoError(t, problem(task{Like: new(named("c"))}))
+
 	check("Like: no hosts match", task{Like: new(named("gone"))})
 	check("all hosts of the task are reference hosts", task{Like: new(named("a"))})
 	check("with Only", task{Like: new(named("c")), Parameters: map[string][]string{"InstallOverrideList": {"x"}}})
@@ -87,6 +100,7 @@ func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
 		w.put("ada", scan)
 		w.tick(time.Hour)
 	}
+
 	scenarios(t, map[string]func(*world){
 		"beside voters of 0.5.0": func(w *world) {
 			start(w, entry.TrustLevel-1)
@@ -109,6 +123,7 @@ func TestIncompleteSnapshot(t *testing.T) {
 			w.succeed()
 		}
 	}
+
 	scenarios(t, map[string]func(*world){
 		"beside voters of 0.5.0": func(w *world) {
 			run(w, entry.TrustLevel-1)

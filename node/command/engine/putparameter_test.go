@@ -62,6 +62,8 @@ func TestRunbookPutsParameter(t *testing.T) {
 	}
 }
 
+// No operator signs a parameter that a run writes, so Apply and Restore verify the voters' signatures on
+// it.
 func TestParameterOfRunIsVerified(t *testing.T) {
 	w := newFleet(t)
 	w.raiseLevel()
@@ -75,7 +77,7 @@ func TestParameterOfRunIsVerified(t *testing.T) {
 	testcheck.NoError(t, err)
 	answer := w.fsm.Apply(&raft.Log{Index: w.fsm.Applied() + 1, Type: raft.LogCommand, Data: encoded}).(raftfsm.Answer)
 	if fleet.KindOf(answer.Err) != fleet.Unauthenticated {
-		t.Fatalf("an altered value gives %v", answer.Err)
+		t.Fatalf("an altered value gives %v, want Unauthenticated", answer.Err)
 	}
 
 	restore := func(replica *raftfsm.FSM) error {
@@ -101,6 +103,6 @@ func TestParameterOfRunIsVerified(t *testing.T) {
 	request := w.view().DefineRequest(w.view().Newest(definition.Parameter, "/app/v").Index)
 	request.Attestation.Signatures[0].Signature[0]++
 	if restore(raftfsm.New(w.view().Fleet().ID)) == nil {
-		t.Error("a snapshot with a damaged signature was restored")
+		t.Error("a snapshot with a damaged signature was restored, want an error")
 	}
 }

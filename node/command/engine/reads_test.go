@@ -35,7 +35,9 @@ func newReader(t *testing.T) *reader {
 	}
 	w.define("ada", fleet.RoleType, "web", string(policy.Encode(&fleet.AccessRole{Rules: rules})))
 	w.write(func(txn *state.Txn) {
-		txn.PutOperator(&fleet.Operator{Name: "wes", Keys: []fleet.PublicKey{key("wes").Public()}, Roles: []string{"web"}, Created: w.stamp()})
+		txn.PutOperator(&fleet.Operator{
+			Name: "wes", Keys: []fleet.PublicKey{key("wes").Public()}, Roles: []string{"web"}, Created: w.stamp(),
+		})
 	})
 	return &reader{world: w, who: "ada"}
 }
@@ -56,11 +58,14 @@ func (r *reader) read(api, request string) (runbook.Value, error) {
 	testcheck.NoError(r.t, decoder.Decode(&data))
 	owner, err := r.view().PrincipalNamed(r.who, r.stamp())
 	testcheck.NoError(r.t, err)
+
 	r.asked = nil
-	return (&run{View: r.view(), owner: owner, in: Input{Time: r.now.UnixNano(), Offline: func(id fleet.NodeID) bool {
+	offline := func(id fleet.NodeID) bool {
 		r.asked = append(r.asked, r.view().NodeName(id))
 		return r.view().NodeName(id) == r.offline
-	}}}).read(api, data)
+	}
+	reading := &run{View: r.view(), owner: owner, in: Input{Time: r.now.UnixNano(), Offline: offline}}
+	return reading.read(api, data)
 }
 
 // is compares a whole response.
@@ -84,7 +89,8 @@ func (r *reader) has(api, request, field, want string) {
 func fieldValues(v any, field string) (found []string) {
 	items, _ := v.([]any)
 	if fields, ok := v.(map[string]any); ok {
-		if items = slices.Collect(maps.Values(fields)); fields[field] != nil {
+		items = slices.Collect(maps.Values(fields))
+		if fields[field] != nil {
 			found = append(found, fmt.Sprint(fields[field]))
 		}
 	}
@@ -100,29 +106,36 @@ func (r *reader) fails(api, request string, kind fleet.Kind, part string) {
 	testcheck.Error(r.t, err, kind, part)
 }
 
+// Every read that a runbook may name is served, and rejects what it would otherwise silently ignore.
 func TestReadRequests(t *testing.T) {
 	if served := slices.Sorted(maps.Keys(readOperations)); !slices.Equal(served, runbook.Reads) {
 		t.Errorf("runbook.Reads is %v, but %v are served", runbook.Reads, served)
 	}
+
 	r := newReader(t)
 	for _, api := range runbook.Reads {
 		r.fails(api, `{"Colour":1}`, fleet.Invalid, `unknown key "Colour"`)
 		r.fails(api, `{"NextToken":"x"}`, fleet.Invalid, "NextToken is not supported")
 	}
+
 	r.fails("SendCommand", `{}`, fleet.Invalid, `unsupported operation "SendCommand"`)
 	r.fails("GetParameter", `{"Name":"a","WithDecryption":"perhaps"}`, fleet.Invalid, "WithDecryption")
 	r.fails("GetParameter", `{"Name":["a","b"]}`, fleet.Invalid, "Name")
 }
 
+// A runbook reads hosts and their labels with SSM's filters. Hosts outside the operator's roles are left
+// out.
 func TestReadHosts(t *testing.T) {
 	const api = "DescribeInstanceInformation"
 	r := newReader(t)
 	r.offline = "b"
 	r.host("c", definition.PatchGroup, "1")
 	r.host("v", "role", "web")
+
 	r.is(api, `{"InstanceInformationFilterList":[{"key":"InstanceIds","valueSet":["@v"]}]}`, fleet.FromHost,
 		`{"InstanceInformationList":[{"ComputerName":"v","IPAddress":"10.0.0.1","InstanceId":"@v","Name":"v","PingStatus":"Online",`+
 			`"RegistrationDate":"2026-01-01T00:00:00.000Z","ResourceType":"ManagedInstance"}]}`)
+
 	for filters, want := range map[string]string{
 		``: "a b c v",
 		`{"Key":"InstanceIds","Values":["@a",["b","@x","a"]," C "]}`:                       "a b c",
@@ -135,14 +148,20 @@ func TestReadHosts(t *testing.T) {
 	} {
 		r.has(api, `{"MaxResults":"2","Filters":[`+filters+`]}`, "Name", want)
 	}
+
+	// Presence is asked for only after the other filters have applied.
 	r.has(api, `{"Filters":[{"Key":"PingStatus","Values":["Online"]},{"Key":"tag:role","Values":["db"]}]}`, "Name", "c")
 	if !slices.Equal(r.asked, []string{"c"}) {
-		t.Errorf("asked for the presence of %v", r.asked)
+		t.Errorf("asked for the presence of %v, want only c", r.asked)
 	}
-	r.fails(api, `{"Filters":[{"Key":"InstanceIds","Values":["@x"]},{"Key":"PlatformType","Values":["Linux"]}]}`, fleet.Invalid, `unsupported host filter "PlatformType"`)
+
+	r.fails(api, `{"Filters":[{"Key":"InstanceIds","Values":["@x"]},{"Key":"PlatformType","Values":["Linux"]}]}`,
+		fleet.Invalid, `unsupported host filter "PlatformType"`)
 	r.fails(api, `{"Filters":[{"Key":"PingStatus","Values":["online"]}]}`, fleet.Invalid, `invalid PingStatus "online"`)
 	r.fails(api, `{"Filters":[{"Key":"InstanceIds","Values":[]}]}`, fleet.Invalid, `"InstanceIds" has 0 values`)
-	r.is("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"c"}`, fleet.FromFleet, `{"TagList":[{"Key":"PatchGroup","Value":"1"},{"Key":"role","Value":"db"}]}`)
+
+	r.is("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"c"}`, fleet.FromFleet,
+		`{"TagList":[{"Key":"PatchGroup","Value":"1"},{"Key":"role","Value":"db"}]}`)
 	r.fails("ListTagsForResource", `{"ResourceType":"Document","ResourceId":"c"}`, fleet.Invalid, `ResourceType "Document"`)
 
 	r.who = "wes"
@@ -151,6 +170,7 @@ func TestReadHosts(t *testing.T) {
 	r.has("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"@a"}`, "Value", "web")
 	r.fails("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"@c"}`, fleet.NotFound, `operator "wes" may not read it`)
 
+	// A list that is too long, or a name that is ambiguous, is an error.
 	r.who = "ada"
 	r.write(func(txn *state.Txn) {
 		for i := range runbook.MaxListed {
@@ -162,6 +182,8 @@ func TestReadHosts(t *testing.T) {
 	r.fails("ListTagsForResource", `{"ResourceType":"ManagedInstance","ResourceId":"twin"}`, fleet.Conflict, "use an ID")
 }
 
+// Of a host's description, only the ID and the presence come from the fleet; the host chooses the rest. If
+// a host's output shaped the request, nothing in the response is trusted.
 func TestOriginOfHostReads(t *testing.T) {
 	response, err := newReader(t).read(describeHosts, `{}`)
 	testcheck.NoError(t, err)
@@ -169,17 +191,23 @@ func TestOriginOfHostReads(t *testing.T) {
 	for _, field := range []string{"InstanceId", "PingStatus", "Name", "ComputerName", "IPAddress"} {
 		s.Outputs = append(s.Outputs, runbook.Output{Name: field, Selector: "$.." + field, Type: document.StringList})
 	}
+
 	for request, want := range map[runbook.Origin][]string{fleet.FromPerson: {"s.InstanceId", "s.PingStatus"}, fleet.FromHost: nil} {
 		outputs, err := s.Results(response)
 		testcheck.NoError(t, err)
 		trustCommitted(outputs, s, response.Data, request)
 		maps.DeleteFunc(outputs, func(_ string, v runbook.Value) bool { return v.Origin == fleet.FromHost })
-		if got := slices.Sorted(maps.Keys(outputs)); !slices.Equal(got, want) || want != nil && outputs[want[0]].Origin != fleet.FromFleet {
+
+		if got := slices.Sorted(maps.Keys(outputs)); !slices.Equal(got, want) {
 			t.Errorf("with a request of origin %d, got %v, want %v", request, outputs, want)
+		}
+		if want != nil && outputs[want[0]].Origin != fleet.FromFleet {
+			t.Errorf("%s has the origin %d, want %d", want[0], outputs[want[0]].Origin, fleet.FromFleet)
 		}
 	}
 }
 
+// A runbook reads the parameters within its operator's paths, but never the value of a secret.
 func TestReadParameters(t *testing.T) {
 	r := newReader(t)
 	put := func(name, value string) {
@@ -194,13 +222,20 @@ func TestReadParameters(t *testing.T) {
 	for i := range 70 {
 		put(fmt.Sprint("/app/db/", i), "x")
 	}
-	r.is("GetParameter", `{"Name":"/app/web/port","WithDecryption":"True"}`, fleet.FromFleet, `{"Parameter":{"ARN":"arn:aws:ssm:fleet:000000000000:parameter/app/web/port",`+
-		`"DataType":"text","LastModifiedDate":"2026-01-01T00:00:01.500Z","Name":"/app/web/port","Type":"String","Value":"81","Version":2}}`)
+
+	r.is("GetParameter", `{"Name":"/app/web/port","WithDecryption":"True"}`, fleet.FromFleet,
+		`{"Parameter":{"ARN":"arn:aws:ssm:fleet:000000000000:parameter/app/web/port",`+
+			`"DataType":"text","LastModifiedDate":"2026-01-01T00:00:01.500Z","Name":"/app/web/port","Type":"String","Value":"81","Version":2}}`)
 	r.has("GetParameter", `{"Name":"/app/web/port:1"}`, "Value", "80")
 	r.fails("GetParameter", `{"Name":"/app/web/gone"}`, fleet.NotFound, "not found")
 	r.has("GetParameters", `{"Names":["/app/web/port","/app/web/gone"]}`, "InvalidParameters", "[/app/web/gone]")
 	r.has("GetParametersByPath", `{"Path":"/app/db","MaxResults":1}`, "Value", strings.TrimSpace(strings.Repeat("x ", 70)))
-	for api, request := range map[string]string{"GetParameter": `"Name":"/app/key"`, "GetParameters": `"Names":["/app/key"]`, "GetParametersByPath": `"Path":"/app"`} {
+
+	for api, request := range map[string]string{
+		"GetParameter":        `"Name":"/app/key"`,
+		"GetParameters":       `"Names":["/app/key"]`,
+		"GetParametersByPath": `"Path":"/app"`,
+	} {
 		r.who = "ada"
 		r.has(api, "{"+request+"}", "Value", "sealed:"+fleet.Sum([]byte("ciphertext")).String())
 		r.fails(api, "{"+request+`,"WithDecryption":true}`, fleet.Invalid, "cannot read the secret /app/key")
@@ -222,6 +257,7 @@ func TestReadParameters(t *testing.T) {
 	r.fails("GetParametersByPath", `{"Path":"/big"}`, fleet.TooLarge, "use a longer Path")
 }
 
+// Change freezes stand for SSM's calendars. Adjacent and overlapping periods count as one.
 func TestReadCalendar(t *testing.T) {
 	const api = "GetCalendarState"
 	r := newReader(t)
@@ -229,15 +265,19 @@ func TestReadCalendar(t *testing.T) {
 	period := func(from, until int) string { return `{"From":"` + day(from) + `","Until":"` + day(until) + `"}` }
 	r.define("ada", fleet.FreezeType, "sale", `{"Windows":["w"],"Periods":[`+period(9, 10)+","+period(2, 4)+`]}`)
 	r.define("ada", fleet.FreezeType, "audit", `{"Periods":[`+period(4, 7)+","+period(5, 6)+`]}`)
+
 	r.is(api, `{"CalendarNames":["arn:aws:ssm:us-east-2:123456789012:document/sale"]}`, fleet.FromFleet,
 		`{"AtTime":"`+day(1)+`","NextTransitionTime":"`+day(2)+`","State":"OPEN"}`)
+
 	r.wait(24 * time.Hour)
 	r.is(api, `{"CalendarNames":"sale"}`, fleet.FromFleet, `{"AtTime":"`+day(2)+`","NextTransitionTime":"`+day(4)+`","State":"CLOSED"}`)
 	r.has(api, `{"CalendarNames":["sale","audit"]}`, "NextTransitionTime", day(7))
 	r.is(api, `{"CalendarNames":["sale"],"AtTime":"2026-01-10T01:00:00+01:00"}`, fleet.FromFleet, `{"AtTime":"`+day(10)+`","State":"OPEN"}`)
+
 	r.fails(api, `{"CalendarNames":["sale"],"AtTime":"soon"}`, fleet.Invalid, `AtTime "soon"`)
 	r.fails(api, `{"CalendarNames":["sale","typo"]}`, fleet.NotFound, `"typo" not found`)
 	r.fails(api, `{}`, fleet.Invalid, "CalendarNames is required")
+
 	r.who = "wes"
 	r.fails(api, `{"CalendarNames":["sale"]}`, fleet.Denied, "may not read change freeze")
 	r.operator("olga")
@@ -245,6 +285,8 @@ func TestReadCalendar(t *testing.T) {
 	r.has(api, `{"CalendarNames":["sale"]}`, "State", "CLOSED")
 }
 
+// A runbook sees a command as if it had only the hosts that its operator may read, and a success that the
+// host did not sign as a failure.
 func TestReadCommands(t *testing.T) {
 	const all, list, get = `{"CommandId":"@cmd"}`, "ListCommandInvocations", "GetCommandInvocation"
 	r := newReader(t)
@@ -252,31 +294,39 @@ func TestReadCommands(t *testing.T) {
 	r.tick(time.Hour)
 	c := r.command()
 	r.cmd = c.ID
+
 	r.has("ListCommands", all, "RequestedDateTime", "2026-01-01T01:00:00.000Z")
 	r.must(r.result(c, "a", "a", fleet.Success))
 	r.has("ListCommands", all, "Status", "InProgress")
 	r.must(r.result(c, "b", "b", fleet.Success))
+
+	// The hosts that wes may read have both succeeded.
 	r.who = "wes"
 	r.has("ListCommands", all, "Status", "Success")
 	r.has("ListCommands", all, "TargetCount", "2")
 	r.has("ListCommands", `{"CommandId":"@cmd","InstanceId":"@c"}`, "Status", "")
 	r.has(list, all, "InstanceName", "a b")
 	r.fails(get, `{"CommandId":"@cmd","InstanceId":"@c"}`, fleet.NotFound, "was not sent to")
+
 	r.operator("olga")
 	r.who = "olga"
 	r.fails("ListCommands", all, fleet.NotFound, `operator "olga" may not read it`)
 
+	// The leader forges the success of c.
 	r.who = "ada"
 	r.must(r.result(c, "c", "v", fleet.Success))
-	r.is(get, `{"CommandId":"@cmd","InstanceId":"a"}`, fleet.FromHost, `{"CommandId":"@cmd","Comment":"window w: t1","DocumentName":"`+c.DocumentName+`","DocumentVersion":"1",`+
-		`"ExecutionElapsedTime":"","ExecutionEndDateTime":"","ExecutionStartDateTime":"2026-01-01T01:00:00.000Z","InstanceId":"@a","ResponseCode":0,"Status":"Success","StatusDetails":"Success"}`)
+	r.is(get, `{"CommandId":"@cmd","InstanceId":"a"}`, fleet.FromHost,
+		`{"CommandId":"@cmd","Comment":"window w: t1","DocumentName":"`+c.DocumentName+`","DocumentVersion":"1",`+
+			`"ExecutionElapsedTime":"","ExecutionEndDateTime":"","ExecutionStartDateTime":"2026-01-01T01:00:00.000Z",`+
+			`"InstanceId":"@a","ResponseCode":0,"Status":"Success","StatusDetails":"Success"}`)
 	r.has(get, `{"CommandId":"@cmd","InstanceId":"@c"}`, "Status", "Failed")
 	r.has(list, `{"CommandId":"@cmd","Filters":[{"key":"Status","value":"Success"}]}`, "InstanceName", "a b")
 	r.has("ListCommands", `{"CommandId":"@cmd","InstanceId":"@a"}`, "Status", "Failed")
 	r.has("ListCommands", `{"CommandId":"@cmd","Filters":[{"key":"Status","value":"Success"}]}`, "Status", "")
 	if status, _ := r.command().Status(); status != "Success" {
-		t.Errorf("a read changed the stored status to %s", status)
+		t.Errorf("a read changed the stored status to %s, want Success", status)
 	}
+
 	r.fails("ListCommands", `{}`, fleet.Invalid, "CommandId")
 	r.fails("ListCommands", `{"CommandId":"@cmd","Filters":[{"key":"Colour","value":"x"}]}`, fleet.Invalid, `"Colour"`)
 	r.fails(list, `{"CommandId":"@cmd","Details":true}`, fleet.Invalid, "Details is not supported")
@@ -284,16 +334,22 @@ func TestReadCommands(t *testing.T) {
 	r.fails(get, all, fleet.Invalid, "InstanceId is required")
 }
 
+// A runbook can read the status of another run of a runbook, but not that of a window.
 func TestReadAutomation(t *testing.T) {
 	const api = "GetAutomationExecution"
 	r := newReader(t)
 	r.write(func(txn *state.Txn) {
-		txn.PutExecution(&state.Execution{Execution: fleet.Execution{ID: "1", Type: fleet.RunbookType, Name: "deploy", Version: 2, Status: fleet.ExecutionWaiting, Started: r.stamp()}})
+		txn.PutExecution(&state.Execution{Execution: fleet.Execution{
+			ID: "1", Type: fleet.RunbookType, Name: "deploy", Version: 2, Status: fleet.ExecutionWaiting, Started: r.stamp(),
+		}})
 		txn.PutExecution(&state.Execution{Execution: fleet.Execution{ID: "2", Type: fleet.WindowType, Name: "w", Status: fleet.ExecutionSuccess}})
 	})
-	r.is(api, `{"AutomationExecutionId":"1"}`, fleet.FromFleet, `{"AutomationExecution":{"AutomationExecutionId":"1","AutomationExecutionStatus":"Waiting",`+
-		`"DocumentName":"deploy","DocumentVersion":"2","ExecutionStartTime":"2026-01-01T00:00:00.000Z"}}`)
+
+	r.is(api, `{"AutomationExecutionId":"1"}`, fleet.FromFleet,
+		`{"AutomationExecution":{"AutomationExecutionId":"1","AutomationExecutionStatus":"Waiting",`+
+			`"DocumentName":"deploy","DocumentVersion":"2","ExecutionStartTime":"2026-01-01T00:00:00.000Z"}}`)
 	r.fails(api, `{"AutomationExecutionId":"2"}`, fleet.NotFound, `run "2"`)
+
 	r.who = "wes"
 	r.fails(api, `{"AutomationExecutionId":"1"}`, fleet.NotFound, `operator "wes" may not read it`)
 }

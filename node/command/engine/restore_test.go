@@ -22,6 +22,7 @@ func TestSnapshotsOfRuns(t *testing.T) {
 		var b bytes.Buffer
 		testcheck.NoError(t, w.fsm.WriteState(&b))
 		earlier = append(earlier, b.Bytes())
+
 		for i, from := range earlier {
 			replica := raftfsm.New(w.view().Fleet().ID)
 			for _, snapshot := range [][]byte{from, b.Bytes()} {
@@ -35,11 +36,14 @@ func TestSnapshotsOfRuns(t *testing.T) {
 		}
 		w.wait(5 * time.Minute)
 	}
+
 	w.role("ops", fleet.AccessRole{
 		Rules:     []fleet.AccessRule{{Operations: []string{policy.SendCommand, policy.AddTags, policy.ChangeAccessLabels}}},
 		Approvers: &fleet.Approvers{From: []string{"eve"}, Required: 1},
 	})
-	w.role("job", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.AddTags}, Labels: map[string]string{"job": "backup"}, Voters: true}}})
+	w.role("job", fleet.AccessRole{Rules: []fleet.AccessRule{
+		{Operations: []string{policy.AddTags}, Labels: map[string]string{"job": "backup"}, Voters: true},
+	}})
 	w.operator("bob", "ops")
 	w.operator("eve", policy.Admin)
 	w.operator("sam", "job")
@@ -48,14 +52,15 @@ func TestSnapshotsOfRuns(t *testing.T) {
 
 	public := key("jit").Public()
 	w.signal("bob", entry.SignalV1{
-		Action: fleet.SignalStart, Type: fleet.AccessType, Role: "ops", Comment: "why", Content: string(w.json(fleet.AccessRequest{Name: "jit", PublicKey: public[:], Seconds: 3600})),
+		Action: fleet.SignalStart, Type: fleet.AccessType, Role: "ops", Comment: "why",
+		Content: string(w.json(fleet.AccessRequest{Name: "jit", PublicKey: public[:], Seconds: 3600})),
 	})
 	w.approve("login")
 	restores("an approved lease")
 
 	w.define("ada", fleet.RunbookType, "child", book(shell("one", "v", "true")))
-	w.runbook("jit", "{name: mark, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, ResourceType: ManagedInstance, ResourceId: v, "+
-		"Tags: [{Key: job, Value: backup}], Temporary: true}}", callChild, approve("eve"))
+	w.runbook("jit", "{name: mark, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, "+
+		"ResourceType: ManagedInstance, ResourceId: v, Tags: [{Key: job, Value: backup}], Temporary: true}}", callChild, approve("eve"))
 	w.succeed()
 	w.want("Waiting: mark[] Success, call[] Success, ok[] Waiting")
 	w.must(&entry.AddTags{Authority: w.signed("sam", policy.AddTags, entry.AddTagsToResourceV1{
@@ -81,6 +86,6 @@ func TestSnapshotsOfRuns(t *testing.T) {
 		restores("retirement")
 	}
 	if executions, leases := len(w.view().Executions()), len(w.view().Leases()); executions+leases > 0 {
-		t.Errorf("%d executions and %d leases remain", executions, leases)
+		t.Errorf("%d executions and %d leases remain, want none", executions, leases)
 	}
 }

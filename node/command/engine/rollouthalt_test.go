@@ -18,7 +18,10 @@ func (w *world) loseCanary() {
 	w.want(canaryRuns)
 }
 
+// A rollout that was replaced or paused does not wait for a host that went offline during its run, because
+// that would block the next rollout.
 func TestHaltedRolloutLeavesOfflineHosts(t *testing.T) {
+
 	scenarios(t, map[string]func(*world){
 		"a newer version starts": func(w *world) {
 			w.raiseToDrainLevel()
@@ -65,13 +68,15 @@ func (w *world) rejectAfterCanary(maxErrors string) (waiting int) {
 	return w.command().Count(fleet.Staged, fleet.Pending)
 }
 
+// A host that rejects a rollout counts against MaxErrors, so the others do not start beyond that limit.
 func TestRejectionHaltsRollout(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"no failure is tolerated": func(w *world) {
 			w.raiseToDrainLevel()
 			if waiting := w.rejectAfterCanary("0"); waiting > 0 {
-				w.t.Fatalf("%d hosts will still start", waiting)
+				w.t.Fatalf("%d hosts will still start, want 0", waiting)
 			}
+
 			w.expire(5 * time.Minute)
 			w.want("Failed: apply[a] Success, apply[bcv] Failed", "a host rejected it")
 			w.wantKept("")
@@ -80,12 +85,12 @@ func TestRejectionHaltsRollout(t *testing.T) {
 		"one is tolerated": func(w *world) {
 			w.raiseToDrainLevel()
 			if w.rejectAfterCanary("1") == 0 {
-				w.t.Error("the rollout was halted")
+				w.t.Error("no host is waiting, want the rollout to continue")
 			}
 		},
 		"older voters continue": func(w *world) {
 			if w.rejectAfterCanary("0") == 0 {
-				w.t.Error("the rollout was halted")
+				w.t.Error("no host is waiting, want the rollout to continue")
 			}
 		},
 	})
@@ -117,6 +122,8 @@ func (w *world) confirmCancellations() {
 	w.tick(0)
 }
 
+// A host that goes offline during its run would keep the rollout open, and block every scheduled run after
+// it. The rollout is halted when the next is due, unless other hosts are still running.
 func TestLostHostDoesNotStopSchedule(t *testing.T) {
 	const running, failed = "InProgress: apply[abcv] InProgress", "Failed: apply[abcv] Failed"
 	scenarios(t, map[string]func(*world){
@@ -149,7 +156,7 @@ func TestLostHostDoesNotStopSchedule(t *testing.T) {
 			w.report(fleet.InProgress, "abcv")
 			w.tick(30 * time.Minute)
 			if w.execution().Halted {
-				w.t.Error("the rollout was halted")
+				w.t.Error("the rollout was halted, want it to wait for the running hosts")
 			}
 		},
 		"the host is back": func(w *world) {

@@ -9,6 +9,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// A step that refers to an output that does not exist fails. It gets neither an old value nor an empty
+// one.
 func TestMissingOutputsHaveNoValue(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"an approval of an earlier iteration": func(w *world) {
@@ -16,6 +18,7 @@ func TestMissingOutputsHaveNoValue(t *testing.T) {
 			w.runbook("ada", "{name: each, action: 'aws:loop', inputs: {Iterators: [a, b], Steps: ["+
 				"{name: ok, action: 'aws:approve', inputs: {Approvers: [eve]}, timeoutSeconds: 60, onFailure: Continue}, "+
 				shell("use", "a", `echo "{{ ok.ApprovalStatus }}"`)+"]}}")
+
 			w.approve("eve")
 			w.succeed()
 			w.tick(time.Minute)
@@ -24,14 +27,20 @@ func TestMissingOutputsHaveNoValue(t *testing.T) {
 		"output that the leader calls lost": func(w *world) {
 			w.runbook("ada", shell("ask", "a", "cat state", "onFailure: Continue"), shell("use", "b", `echo "{{ ask.Output }}"`))
 			w.must(w.result(w.command(), "a", "a", fleet.Success))
+
 			e, err := Next(w.view(), Input{
 				Execution: w.run, Time: w.now.UnixNano(), Stamp: w.stamp(),
 				Output: func(uint32, *fleet.Command, *fleet.Invocation) ([]byte, error) { return nil, ErrOutputLost },
 			})
 			testcheck.NoError(w.t, err)
 			d, err := entry.ParseDerived(e.Record)
-			if testcheck.NoError(w.t, err); e.Command != nil || d.Execution.Status != fleet.ExecutionFailed {
-				w.t.Errorf("%s with the values %v", d.Execution.Status, d.Execution.Run.Values)
+			testcheck.NoError(w.t, err)
+
+			if e.Command != nil {
+				w.t.Errorf("the run sent %s, want no command", e.Command.Request)
+			}
+			if d.Execution.Status != fleet.ExecutionFailed {
+				w.t.Errorf("the run is %s with the values %v, want Failed", d.Execution.Status, d.Execution.Run.Values)
 			}
 			if reason := d.Execution.Steps[0].Reason; !fleet.OutputLost.In(reason) {
 				w.t.Errorf("triggers would not recognize the reason %q", reason)

@@ -11,6 +11,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// A template builds a parameter's name below /db. Whatever runs it needs an owner who may read all of /db.
 func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 	const (
 		site = `{"schemaVersion": "2.2", "mainSteps": [{"action": "fleet:file", "name": "f",
