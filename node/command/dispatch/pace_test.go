@@ -31,14 +31,23 @@ func (w *world) paced(n int, concurrency, errors string) *fleet.Command {
 	return c
 }
 
+// indexOf indexes rows that fit in one shard.
 func indexOf(c *fleet.Command, rows []fleet.Invocation) *rowIndex {
 	return &rowIndex{shards: []shardIndex{indexShard(c, rows)}}
 }
 
+// Targets are released in growing waves, within MaxConcurrency, and only while the errors are within
+// MaxErrors. Each case has the rows of six targets, and the indexes to release next.
 func TestNextTurns(t *testing.T) {
 	const (
-		pd, st, rl, ip, ok, no = fleet.Pending, fleet.Staged, fleet.Released, fleet.InProgress, fleet.Success, fleet.Failed
-		ci, cp                 = fleet.CancelInProgress, fleet.CancelPending
+		pd = fleet.Pending
+		st = fleet.Staged
+		rl = fleet.Released
+		ip = fleet.InProgress
+		ok = fleet.Success
+		no = fleet.Failed
+		ci = fleet.CancelInProgress
+		cp = fleet.CancelPending
 	)
 	for _, tc := range []struct {
 		name                string
@@ -64,7 +73,9 @@ func TestNextTurns(t *testing.T) {
 		{"all at once, once all is well", "100%", "0", []fleet.InvocationState{ok, ok, ok, st, st, st}, []uint32{3, 4, 5}},
 		{"no limits", "100%", "100%", []fleet.InvocationState{pd, st, st, st, st, st}, nil},
 	} {
-		c := &fleet.Command{MaxConcurrency: tc.concurrency, MaxErrors: tc.errors, Targets: make([]fleet.NodeID, len(tc.rows)), Counts: make([]uint32, 15)}
+		c := &fleet.Command{
+			MaxConcurrency: tc.concurrency, MaxErrors: tc.errors, Targets: make([]fleet.NodeID, len(tc.rows)), Counts: make([]uint32, 15),
+		}
 		rows := make([]fleet.Invocation, len(tc.rows))
 		for i, s := range tc.rows {
 			rows[i] = fleet.Invocation{Index: uint32(i), State: s}
@@ -73,14 +84,16 @@ func TestNextTurns(t *testing.T) {
 			}
 			c.Counts[s]++
 		}
+
 		if got, _ := nextTargetsToRelease(c, indexOf(c, rows), 0, func(uint32) bool { return false }); !slices.Equal(got, tc.want) {
-			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
+			t.Errorf("%s: released %v, want %v", tc.name, got, tc.want)
 		}
+
 		// Held targets are skipped without delaying the others.
 		even, _ := nextTargetsToRelease(c, indexOf(c, rows), 0, func(i uint32) bool { return i%2 == 1 })
 		for _, index := range even {
 			if index%2 == 1 {
-				t.Errorf("%s: %d is held and released", tc.name, index)
+				t.Errorf("%s: released target %d, want it held", tc.name, index)
 			}
 		}
 	}
@@ -89,33 +102,44 @@ func TestNextTurns(t *testing.T) {
 // The first target never responds. The others wait for its start deadline and then proceed without it.
 func TestFirstTargetUnresponsive(t *testing.T) {
 	c := &fleet.Command{
-		MaxConcurrency: "3", MaxErrors: "100%", DeliverySeconds: 60, NotAfter: 1 << 62, Targets: make([]fleet.NodeID, 5), Counts: make([]uint32, 15),
+		MaxConcurrency: "3", MaxErrors: "100%", DeliverySeconds: 60, NotAfter: 1 << 62,
+		Targets: make([]fleet.NodeID, 5), Counts: make([]uint32, 15),
 	}
 	c.Counts[fleet.Released], c.Counts[fleet.Staged] = 1, 4
 	rows := []fleet.Invocation{{State: fleet.Released, Released: 5}}
 	for i := range uint32(4) {
 		rows = append(rows, fleet.Invocation{Index: i + 1, State: fleet.Staged})
 	}
+
 	late := 5 + int64(time.Minute) + int64(Skew)
 	nobody := func(uint32) bool { return false }
 	if got, _ := nextTargetsToRelease(c, indexOf(c, rows), late, nobody); got != nil {
-		t.Errorf("at the last moment: %v", got)
+		t.Errorf("at the deadline: released %v, want none", got)
 	}
 	if got, _ := nextTargetsToRelease(c, indexOf(c, rows), late+1, nobody); !slices.Equal(got, []uint32{1, 2}) {
-		t.Errorf("after that: %v", got)
+		t.Errorf("after the deadline: released %v, want [1 2]", got)
 	}
 }
 
+// How long the leader waits for a host depends on how far the host got, and on whether the command is
+// rate-controlled (staged). Times are in seconds.
 func TestGiveUpAt(t *testing.T) {
 	at := func(s int64) int64 { return s * int64(time.Second) }
 	seen := time.Unix(5000, 0)
-	staged := &fleet.Command{Created: at(1000), DeliverySeconds: 60, NotAfter: at(4000), Expires: at(4300), MaxConcurrency: "1", MaxErrors: "100%", Targets: make([]fleet.NodeID, 3)}
-	once := &fleet.Command{Created: at(1000), DeliverySeconds: 60, NotAfter: at(1060), Expires: at(1360), MaxConcurrency: "100%", MaxErrors: "100%", Targets: make([]fleet.NodeID, 3)}
+	staged := &fleet.Command{
+		Created: at(1000), DeliverySeconds: 60, NotAfter: at(4000), Expires: at(4300),
+		MaxConcurrency: "1", MaxErrors: "100%", Targets: make([]fleet.NodeID, 3),
+	}
+	once := &fleet.Command{
+		Created: at(1000), DeliverySeconds: 60, NotAfter: at(1060), Expires: at(1360),
+		MaxConcurrency: "100%", MaxErrors: "100%", Targets: make([]fleet.NodeID, 3),
+	}
+
 	for _, tc := range []struct {
 		name string
 		c    *fleet.Command
 		row  fleet.Invocation
-		took bool
+		took bool // the host has answered that it has the command
 		want int64
 	}{
 		{"not reached", once, fleet.Invocation{State: fleet.Pending}, false, 1060},
@@ -133,7 +157,7 @@ func TestGiveUpAt(t *testing.T) {
 		{"staged: cancelled", staged, fleet.Invocation{State: fleet.CancelPending}, false, 5000},
 	} {
 		if got := giveUpAt(tc.c, &tc.row, tc.took, seen); got != at(tc.want) {
-			t.Errorf("%s: %d, want %d", tc.name, got/at(1), tc.want)
+			t.Errorf("%s: gives up at %d, want %d", tc.name, got/at(1), tc.want)
 		}
 	}
 }
@@ -143,18 +167,18 @@ type model struct {
 	t       testing.TB
 	w       *world
 	c       *fleet.Command
-	limit   int
-	mayFail int
+	limit   int                          // MaxConcurrency
+	mayFail int                          // MaxErrors
 	takes   func() time.Duration         // run time, at most ExecutionSeconds
 	ending  func() fleet.InvocationState // final state of a run
 
 	mu      sync.Mutex // guards what follows
 	seed    uint64
 	rand    *rand.Rand
-	hosts   []*modelHost
-	stopped int64 // when the error limit was first seen exceeded, or 0
+	hosts   []*modelHost // by target index
+	stopped int64        // when the error limit was first seen exceeded, or 0
 	running int
-	peak    int
+	peak    int // the most that ran at once
 	begun   int
 }
 
@@ -168,14 +192,15 @@ type modelHost struct {
 	ends     time.Time
 	result   fleet.InvocationState // 0: none
 	reported bool
-	offline  bool // unreachable
-	turn     int64
+	offline  bool  // unreachable
+	turn     int64 // the start deadline of a release that it has not acted on, or 0
 
 	// releasedBeforeStop is set if the release was sent before too many targets failed, or by a
 	// leader that could not know. The host may then start late.
 	releasedBeforeStop bool
 }
 
+// newModel returns hosts that run for up to 100 s, and of which a quarter fail.
 func newModel(t testing.TB, w *world, c *fleet.Command, seed uint64) *model {
 	m := &model{t: t, w: w, c: c, seed: seed, rand: rand.New(rand.NewPCG(seed, 44))}
 	m.limit, m.mayFail = c.Limits()
@@ -189,7 +214,24 @@ func newModel(t testing.TB, w *world, c *fleet.Command, seed uint64) *model {
 	return m
 }
 
+// row returns the committed row of target i.
 func (m *model) row(i int) *fleet.Invocation { return m.w.store().Invocation(m.c.ID, uint32(i)) }
+
+// wantRow checks the committed state of target i.
+func (m *model) wantRow(i int, want fleet.InvocationState) {
+	m.t.Helper()
+	if got := m.row(i).State; got != want {
+		m.t.Errorf("target %d is %s, want %s", i, got, want)
+	}
+}
+
+// wantBegan checks how many hosts have started the command.
+func (m *model) wantBegan(want int) {
+	m.t.Helper()
+	if got := m.began(); got != want {
+		m.t.Errorf("%d hosts have started, want %d", got, want)
+	}
+}
 
 // begin starts the command on a host and checks the invariants at that moment.
 func (m *model) begin(i int) {
@@ -200,8 +242,10 @@ func (m *model) begin(i int) {
 	m.running++
 	m.begun++
 	m.peak = max(m.peak, m.running)
+
 	if c := m.w.store().Command(m.c.ID); m.stopped != 0 && time.Now().UnixNano() > m.stopped && !h.releasedBeforeStop {
-		m.t.Errorf("seed %d: host %d begins %s after too many errors: %v", m.seed, i, time.Duration(time.Now().UnixNano()-m.stopped), c.Counts)
+		late := time.Duration(time.Now().UnixNano() - m.stopped)
+		m.t.Errorf("seed %d: host %d begins %s after too many errors: %v", m.seed, i, late, c.Counts)
 	}
 	if m.running > m.limit {
 		m.t.Errorf("seed %d: %d hosts run, the limit is %d", m.seed, m.running, m.limit)
@@ -213,7 +257,7 @@ func (m *model) begin(i int) {
 		m.t.Errorf("seed %d: host %d was released %s after too many errors", m.seed, i, time.Duration(row.Released-m.stopped))
 	}
 	if h.runs > 1 {
-		m.t.Errorf("seed %d: host %d ran %d times", m.seed, i, h.runs)
+		m.t.Errorf("seed %d: host %d ran %d times, want once", m.seed, i, h.runs)
 	}
 }
 
@@ -222,6 +266,7 @@ func (m *model) advance() {
 	if m.stopped == 0 && m.w.store().Command(m.c.ID).Stopped() {
 		m.stopped = time.Now().UnixNano()
 	}
+
 	for _, h := range m.hosts {
 		if !h.running || time.Now().Before(h.ends) {
 			continue
@@ -257,22 +302,33 @@ func (m *model) check() {
 	if c.Open() {
 		m.t.Fatalf("seed %d: it never ends: %v", m.seed, m.w.states(c))
 	}
+
 	errs := 0
 	for i, h := range m.hosts {
 		row := m.row(i)
 		if row.State.IsError() {
 			errs++
 		}
-		if !row.State.Final() || h.runs > 0 && (row.State == fleet.Terminated || row.State == fleet.Undeliverable) ||
-			h.reported && row.State != h.result && row.State != fleet.DeliveryTimedOut && row.State != fleet.Terminated {
-			m.t.Errorf("seed %d: host %d ran %d times, said %s, and is %s", m.seed, i, h.runs, h.result, row.State)
+
+		if !row.State.Final() {
+			m.t.Errorf("seed %d: host %d is %s, want a final state", m.seed, i, row.State)
+		}
+		neverRan := row.State == fleet.Terminated || row.State == fleet.Undeliverable
+		if h.runs > 0 && neverRan {
+			m.t.Errorf("seed %d: host %d is %s, but it ran %d times", m.seed, i, row.State, h.runs)
+		}
+		givenUp := row.State == fleet.DeliveryTimedOut || row.State == fleet.Terminated
+		if h.reported && !givenUp && row.State != h.result {
+			m.t.Errorf("seed %d: host %d is %s, want its reported state %s", m.seed, i, row.State, h.result)
 		}
 	}
+
+	// The hosts that were running at the limit can all fail too.
 	if over := errs - m.mayFail; over > m.limit {
 		m.t.Errorf("seed %d: %d errors with a limit of %d and %d at once", m.seed, errs, m.mayFail, m.limit)
 	}
-	if c.Count(fleet.Terminated) > 0 != (c.Stopped() && c.Count(fleet.Terminated) > 0) {
-		m.t.Errorf("seed %d: terminated without a reason: %v", m.seed, m.w.states(c))
+	if c.Count(fleet.Terminated) > 0 && !c.Stopped() {
+		m.t.Errorf("seed %d: got the states %v, want none terminated within the error limit", m.seed, m.w.states(c))
 	}
 }
 
@@ -286,11 +342,13 @@ func TestPaceAgainstModel(t *testing.T) {
 	if os.Getenv("FLEET_SCALE") != "" {
 		runs = 5000
 	}
-	const ofWorld = 100
+
+	// The runs share fleets of 3 to 12 hosts, which are costly to create.
+	const perWorld = 100
 	began, stopped, full := 0, 0, 0
-	for first := uint64(0); first < runs; first += ofWorld {
-		simulate(t, fmt.Sprint(first), 3+int(first/ofWorld)%10, func(t *testing.T, w *world) {
-			for seed := first; seed < first+ofWorld; seed++ {
+	for first := uint64(0); first < runs; first += perWorld {
+		simulate(t, fmt.Sprint(first), 3+int(first/perWorld)%10, func(t *testing.T, w *world) {
+			for seed := first; seed < first+perWorld; seed++ {
 				m := paceOnce(t, w, seed)
 				began += m.begun
 				if w.store().Command(m.c.ID).Stopped() {
@@ -305,36 +363,42 @@ func TestPaceAgainstModel(t *testing.T) {
 			}
 		})
 	}
+
+	// The invariants prove little unless the runs reach the limits.
 	if stopped < int(runs)/10 || full < int(runs)/4 || began < int(runs) {
 		t.Errorf("insufficient coverage: of %d runs, %d stopped and %d used all slots; %d hosts started", runs, stopped, full, began)
 	}
 }
 
+// A pacing is one run of TestPaceAgainstModel. It stands for the leaders and the network, and each of
+// its methods is an event that can happen next.
+type pacing struct {
+	*model
+	dice     *rand.Rand
+	leader   *follower       // what the leaders remember besides the log
+	inFlight []pacingMessage // from leaders to hosts
+}
+
+type pacingMessage struct {
+	to    int
+	order *ticket.Release // nil for the delivery itself
+	stop  bool            // cancels a released target
+}
+
+// paceOnce runs one command with random limits through random events, and checks the invariants.
 func paceOnce(t *testing.T, w *world, seed uint64) *model {
 	r := rand.New(rand.NewPCG(seed, 3))
 	n := len(w.hosts)
 	limit, mayFail := 1+r.IntN(n-1), r.IntN(n)
 	c := w.paced(int(seed)+1, fmt.Sprint(limit), fmt.Sprint(mayFail))
 	m := newModel(t, w, c, seed)
-	decide := func(body entry.Body) {
-		if _, err := w.commit(t.Context(), body); err != nil {
-			t.Fatal(err)
-		}
-	}
-	results := func(i int, s fleet.InvocationState) {
-		decide(&entry.Results{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Rows: []fleet.Invocation{{Index: uint32(i), State: s, Code: -1}}})
-	}
-	type message struct {
-		to    int
-		order *ticket.Release // nil for the delivery itself
-		stop  bool            // cancels a released target
-	}
-	speaker := &follower{hosts: map[uint32]*host{}}
-	var inFlight []message // messages in flight from leaders to hosts
+	p := &pacing{model: m, dice: r, leader: &follower{hosts: map[uint32]*host{}}}
+
 	old := w.store().Snapshot()
 	for w.store().Command(c.ID).Open() {
 		time.Sleep(time.Duration(r.IntN(400)) * time.Millisecond)
 		m.advance()
+
 		store := w.store()
 		if r.IntN(8) == 0 {
 			old = w.store().Snapshot() // the stale state of a partitioned leader
@@ -342,89 +406,23 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 		if r.IntN(4) == 0 {
 			store = old
 		}
-		row := store.Command(c.ID)
+
 		i := r.IntN(n)
-		h := m.hosts[i]
 		switch r.IntN(12) {
-		case 0, 1, 2: // a leader releases targets
-			speaker.rows.update(store.View, row)
-			if next, _ := nextTargetsToRelease(row, &speaker.rows, time.Now().UnixNano(), func(uint32) bool { return r.IntN(10) == 0 }); len(next) > 0 {
-				decide(&entry.Release{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Indexes: next})
-			}
-		case 3, 4, 5: // a leader sends orders
-			for _, inv := range store.Invocations(c.ID) {
-				what, wanted := speaker.order(row, &inv)
-				switch {
-				case wanted && what == orderDeliver:
-					inFlight = append(inFlight, message{to: int(inv.Index)})
-				case wanted && what == orderRelease:
-					if row.Stopped() {
-						t.Fatalf("seed %d: target %d is to begin after too many errors", seed, inv.Index)
-					}
-					inFlight = append(inFlight, message{to: int(inv.Index), order: ticket.ReleaseOf(row, ticket.Root(row.Targets), fleetID, 0, inv.Released, []uint32{inv.Index})})
-				case wanted && inv.State == fleet.Released:
-					inFlight = append(inFlight, message{to: int(inv.Index), stop: true})
-				}
-			}
-		case 6, 7, 8: // a message is delivered or lost
-			for range min(len(inFlight), 3) {
-				k := r.IntN(len(inFlight))
-				msg := inFlight[k]
-				if r.IntN(3) > 0 { // otherwise it is duplicated
-					inFlight = slices.Delete(inFlight, k, k+1)
-				}
-				h := m.hosts[msg.to]
-				if h.offline || r.IntN(5) == 0 {
-					continue
-				}
-				switch now := time.Now().UnixNano(); {
-				case msg.stop:
-					if !h.begun && h.result == 0 {
-						h.result = fleet.Cancelled
-					}
-				case msg.order == nil:
-					if state := w.store().Invocation(c.ID, uint32(msg.to)).State; state == fleet.Released && h.has && !h.begun {
-						speaker.host(uint32(msg.to)).notStarted = row.Stopped()
-					}
-					h.has = h.has || now <= c.NotAfter
-					if h.has && !h.begun && r.IntN(4) > 0 {
-						results(msg.to, fleet.Staged)
-					}
-				case h.has && !h.begun && h.result == 0 && now > msg.order.StartBy:
-					h.result = fleet.DeliveryTimedOut
-				case h.has && !h.begun && h.result == 0:
-					h.turn, h.releasedBeforeStop = msg.order.StartBy, true // the release was checked when it was sent
-				}
-			}
-		case 9: // a worker is free
-			if h.turn != 0 && !h.begun && h.result == 0 {
-				if time.Now().UnixNano() > h.turn {
-					h.result = fleet.DeliveryTimedOut
-				} else if m.begin(i); r.IntN(3) > 0 && !h.offline {
-					results(i, fleet.InProgress)
-				}
-			}
-		case 10: // a host reports, once or again
-			if h.result != 0 && !h.offline {
-				h.reported = true
-				results(i, h.result)
-			}
+		case 0, 1, 2:
+			p.releaseTargets(store)
+		case 3, 4, 5:
+			p.sendOrders(store)
+		case 6, 7, 8:
+			p.carryMessages(store.Command(c.ID))
+		case 9:
+			p.freeWorker(i)
+		case 10:
+			p.report(i)
 		case 11:
-			switch r.IntN(6) {
-			case 0:
-				if r.IntN(4) == 0 {
-					m.crash(i)
-				}
-			case 1:
-				h.offline = !h.offline && r.IntN(4) == 0
-			case 2:
-				decide(&entry.Expire{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1})
-			case 3:
-				if r.IntN(20) == 0 {
-					w.cancel(c, h.node)
-				}
-			}
+			p.disturb(i)
 		}
+
 		if held := w.store().Command(c.ID).Held(); held > limit {
 			t.Fatalf("seed %d: %d of %d slots are in use", seed, held, limit)
 		}
@@ -435,13 +433,138 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 			}
 		}
 	}
+
 	time.Sleep(time.Hour) // let the remaining runs finish
 	m.advance()
 	m.check()
 	return m
 }
 
-// serve makes the model's hosts answer a real dispatcher.
+// commit appends an entry. The state machine may reject it, because a leader's view can be stale.
+func (p *pacing) commit(body entry.Body) {
+	_, err := p.w.commit(p.t.Context(), body)
+	testcheck.NoError(p.t, err)
+}
+
+func (p *pacing) commitState(i int, s fleet.InvocationState) {
+	rows := []fleet.Invocation{{Index: uint32(i), State: s, Code: -1}}
+	p.commit(&entry.Results{Stamp: time.Now().UnixNano(), Command: p.c.ID, Attempt: 1, Rows: rows})
+}
+
+// releaseTargets lets a leader that sees store release the next targets.
+func (p *pacing) releaseTargets(store *state.Store) {
+	c := store.Command(p.c.ID)
+	p.leader.rows.update(store.View, c)
+
+	held := func(uint32) bool { return p.dice.IntN(10) == 0 }
+	if next, _ := nextTargetsToRelease(c, &p.leader.rows, time.Now().UnixNano(), held); len(next) > 0 {
+		p.commit(&entry.Release{Stamp: time.Now().UnixNano(), Command: c.ID, Attempt: 1, Indexes: next})
+	}
+}
+
+// sendOrders lets a leader that sees store send each host its order.
+func (p *pacing) sendOrders(store *state.Store) {
+	c := store.Command(p.c.ID)
+	for _, inv := range store.Invocations(c.ID) {
+		what, wanted := p.leader.order(c, &inv)
+		switch {
+		case wanted && what == orderDeliver:
+			p.inFlight = append(p.inFlight, pacingMessage{to: int(inv.Index)})
+		case wanted && what == orderRelease:
+			if c.Stopped() {
+				p.t.Fatalf("seed %d: target %d is to begin after too many errors", p.seed, inv.Index)
+			}
+			release := ticket.ReleaseOf(c, ticket.Root(c.Targets), fleetID, 0, inv.Released, []uint32{inv.Index})
+			p.inFlight = append(p.inFlight, pacingMessage{to: int(inv.Index), order: release})
+		case wanted && inv.State == fleet.Released:
+			p.inFlight = append(p.inFlight, pacingMessage{to: int(inv.Index), stop: true})
+		}
+	}
+}
+
+// carryMessages delivers or loses up to three messages, in any order. seen is the leader's view of the command.
+func (p *pacing) carryMessages(seen *fleet.Command) {
+	for range min(len(p.inFlight), 3) {
+		k := p.dice.IntN(len(p.inFlight))
+		msg := p.inFlight[k]
+		if p.dice.IntN(3) > 0 { // otherwise it is duplicated
+			p.inFlight = slices.Delete(p.inFlight, k, k+1)
+		}
+
+		h := p.hosts[msg.to]
+		if h.offline || p.dice.IntN(5) == 0 {
+			continue
+		}
+
+		switch now := time.Now().UnixNano(); {
+		case msg.stop:
+			if !h.begun && h.result == 0 {
+				h.result = fleet.Cancelled
+			}
+		case msg.order == nil:
+			if p.row(msg.to).State == fleet.Released && h.has && !h.begun {
+				p.leader.host(uint32(msg.to)).notStarted = seen.Stopped()
+			}
+			h.has = h.has || now <= p.c.NotAfter
+			if h.has && !h.begun && p.dice.IntN(4) > 0 {
+				p.commitState(msg.to, fleet.Staged)
+			}
+		case h.has && !h.begun && h.result == 0 && now > msg.order.StartBy:
+			h.result = fleet.DeliveryTimedOut
+		case h.has && !h.begun && h.result == 0:
+			h.turn, h.releasedBeforeStop = msg.order.StartBy, true // the release was checked when it was sent
+		}
+	}
+}
+
+// freeWorker lets a released host start, if it is still in time. The leader may not learn of that.
+func (p *pacing) freeWorker(i int) {
+	h := p.hosts[i]
+	if h.turn == 0 || h.begun || h.result != 0 {
+		return
+	}
+	if time.Now().UnixNano() > h.turn {
+		h.result = fleet.DeliveryTimedOut
+		return
+	}
+
+	p.begin(i)
+	if p.dice.IntN(3) > 0 && !h.offline {
+		p.commitState(i, fleet.InProgress)
+	}
+}
+
+// report lets a host send its result, once or again.
+func (p *pacing) report(i int) {
+	if h := p.hosts[i]; h.result != 0 && !h.offline {
+		h.reported = true
+		p.commitState(i, h.result)
+	}
+}
+
+// disturb may crash a host, disconnect or reconnect it, cancel it, or expire the overdue rows.
+func (p *pacing) disturb(i int) {
+	h := p.hosts[i]
+	switch p.dice.IntN(6) {
+	case 0:
+		if p.dice.IntN(4) == 0 {
+			p.crash(i)
+		}
+	case 1:
+		h.offline = !h.offline && p.dice.IntN(4) == 0
+	case 2:
+		p.commit(&entry.Expire{Stamp: time.Now().UnixNano(), Command: p.c.ID, Attempt: 1})
+	case 3:
+		if p.dice.IntN(20) == 0 {
+			p.w.cancel(p.c, h.node)
+		}
+	}
+}
+
+// noLoss is the argument of serve and reports for a reliable network.
+func noLoss() bool { return false }
+
+// serve makes the model's hosts answer a real dispatcher. lose decides whether a request or an answer is lost.
 func (m *model) serve(lose func() bool) {
 	w := m.w
 	lost := errors.New("lost on the way")
@@ -458,6 +581,7 @@ func (m *model) serve(lose func() bool) {
 		}
 		return &rpc.DeliverResponse{State: rpc.DeliverStaged}
 	}
+
 	w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -466,6 +590,7 @@ func (m *model) serve(lose func() bool) {
 		if h.offline || lose() {
 			return nil, lost
 		}
+
 		if !ticket.IsStaged(req.Ticket) {
 			m.t.Errorf("host %d got a ticket that lets it begin at once", n)
 		}
@@ -475,6 +600,7 @@ func (m *model) serve(lose func() bool) {
 		}
 		return answer(h), nil
 	}
+
 	w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -483,6 +609,7 @@ func (m *model) serve(lose func() bool) {
 		if h.offline || lose() {
 			return nil, lost
 		}
+
 		s, err := ticket.ParseSignedRelease(req.Release)
 		if err == nil {
 			err = s.Verify(w.store().Trust())
@@ -490,9 +617,12 @@ func (m *model) serve(lose func() bool) {
 		if err == nil {
 			err = req.Validate()
 		}
-		if err != nil || s.Command != m.c.ID || !s.Covers(uint32(i)) || s.Root != ticket.Root(m.c.Targets) || s.Released != m.row(i).Released {
-			m.t.Errorf("host %d got %+v, %v", n, s, err)
+		if err != nil {
+			m.t.Errorf("host %d got an invalid release: %v", n, err)
+		} else if s.Command != m.c.ID || s.Root != ticket.Root(m.c.Targets) || !s.Covers(uint32(i)) || s.Released != m.row(i).Released {
+			m.t.Errorf("host %d got the release %+v, want one for target %d of %s, released at %d", n, s, i, m.c.ID, m.row(i).Released)
 		}
+
 		switch {
 		case !h.has:
 			return &rpc.DeliverResponse{State: rpc.DeliverNotHere}, nil
@@ -507,6 +637,7 @@ func (m *model) serve(lose func() bool) {
 		}
 		return answer(h), nil
 	}
+
 	w.stop = func(n int, _ *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -515,6 +646,7 @@ func (m *model) serve(lose func() bool) {
 		if h.offline || lose() {
 			return nil, lost
 		}
+
 		if h.result == 0 {
 			if h.running {
 				h.running = false
@@ -532,7 +664,8 @@ func (m *model) serve(lose func() bool) {
 // signedResult returns a host's signed result, with no start time if it never ran.
 func (m *model) signedResult(h *modelHost) []byte {
 	return m.w.result(m.c, h.node, func(r *ticket.Result) {
-		if r.State = h.result; h.runs == 0 {
+		r.State = h.result
+		if h.runs == 0 {
 			r.Started = 0
 		}
 	})
@@ -548,6 +681,7 @@ func (m *model) inProgress(n int) bool {
 func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose func() bool) {
 	for m.w.store().Command(m.c.ID).Open() && ctx.Err() == nil {
 		time.Sleep(200 * time.Millisecond)
+
 		m.mu.Lock()
 		m.advance()
 		var due []*modelHost
@@ -557,6 +691,7 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 			}
 		}
 		m.mu.Unlock()
+
 		for _, h := range due {
 			d := leader()
 			if d == nil {
@@ -572,23 +707,33 @@ func (m *model) reports(ctx context.Context, leader func() *Dispatcher, lose fun
 	}
 }
 
+// leadAndReport starts a leader, to which the hosts report reliably.
+func (m *model) leadAndReport() {
+	d, _ := m.w.lead()
+	go m.reports(m.t.Context(), func() *Dispatcher { return d }, noLoss)
+}
+
 // TestRollout checks that a rate-controlled command runs to completion in waves.
 func TestRollout(t *testing.T) {
 	simulate(t, "", 8, func(t *testing.T, w *world) {
 		c := w.paced(1, "4", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
-		m.serve(func() bool { return false })
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+		m.serve(noLoss)
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
+
 		m.check()
+		m.wantBegan(8)
+		w.wantCount(c, fleet.Success, 8)
+
 		var waves []int
 		for _, p := range w.proposals(entry.KindRelease) {
 			waves = append(waves, len(p.body.(*entry.Release).Indexes))
 		}
-		if !slices.Equal(waves[:2], []int{1, 2}) || m.began() != 8 || w.states(c)[fleet.Success] != 8 {
-			t.Errorf("waves of %v, states %v", waves, w.states(c))
+		if !slices.Equal(waves[:2], []int{1, 2}) {
+			t.Errorf("got waves of %v, want 1 host and then 2", waves)
 		}
 		for n := range 8 {
 			wantTimes(t, "deliveries", w.delivered(n), seconds(0))
@@ -608,24 +753,27 @@ func TestRolloutStops(t *testing.T) {
 		c := w.paced(1, "1", "1")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Failed)
-		m.serve(func() bool { return false })
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+		m.serve(noLoss)
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
-		if got := w.states(c); got[fleet.Failed] != 2 || got[fleet.Terminated] != 4 || m.began() != 2 {
-			t.Errorf("states %v, %d began", got, m.began())
-		}
+
+		m.wantBegan(2)
+		w.wantCount(c, fleet.Failed, 2)
+		w.wantCount(c, fleet.Terminated, 4)
+
 		synctest.Wait()
 		time.Sleep(time.Second)
 		for i, h := range m.hosts {
 			if told := len(w.cancelledAt(h.node)); (told > 0) != (m.row(i).State == fleet.Terminated) || told > 1 {
-				t.Errorf("host %d, %s, was told %d times that it is over", i, m.row(i).State, told)
+				t.Errorf("host %d, %s, got %d cancels; want 1 if it is Terminated, and otherwise 0", i, m.row(i).State, told)
 			}
 		}
+
 		before := len(w.entries)
 		time.Sleep(time.Hour)
 		if len(w.entries) != before {
-			t.Errorf("%d entries after its end", len(w.entries)-before)
+			t.Errorf("got %d entries after its end, want 0", len(w.entries)-before)
 		}
 	})
 }
@@ -639,7 +787,8 @@ func TestReleasedWhenItStops(t *testing.T) {
 			m := newModel(t, w, c, 1)
 			m.steady(fleet.Failed)
 			m.takes = func() time.Duration { return 20 * time.Second }
-			m.serve(func() bool { return false })
+			m.serve(noLoss)
+
 			turn := w.turn
 			w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 				switch n {
@@ -658,29 +807,39 @@ func TestReleasedWhenItStops(t *testing.T) {
 				}
 				return turn(n, req)
 			}
+
 			d, stop := w.lead()
 			ctx, cancel := context.WithCancel(t.Context())
-			defer func() { cancel(); time.Sleep(time.Second) }()
+			defer func() {
+				cancel()
+				time.Sleep(time.Second)
+			}()
 			var leader atomic.Pointer[Dispatcher]
 			leader.Store(d)
-			go m.reports(ctx, leader.Load, func() bool { return false })
+			go m.reports(ctx, leader.Load, noLoss)
+
+			// Target 0 fails. The leader cannot tell which of the other two has started.
 			w.until("it stops", func() bool { return w.store().Command(c.ID).Stopped() })
-			if m.row(1).State != fleet.Released || m.row(2).State != fleet.Released || m.began() != 2 {
-				t.Errorf("rows %s and %s, %d began", m.row(1).State, m.row(2).State, m.began())
-			}
+			m.wantRow(1, fleet.Released)
+			m.wantRow(2, fleet.Released)
+			m.wantBegan(2)
+
 			if another {
 				stop()
 				d, _ = w.lead()
 				leader.Store(d)
 			}
+
+			// Both return, and target 2 is still running.
 			m.mu.Lock()
 			m.hosts[2].ends = time.Now().Add(time.Minute)
 			m.hosts[1].offline, m.hosts[2].offline = false, false
 			m.mu.Unlock()
 			w.until("it ends", w.ended(c))
-			if m.row(1).State != fleet.Terminated || m.row(2).State != fleet.Failed || m.began() != 2 {
-				t.Errorf("rows %s and %s, %d began", m.row(1).State, m.row(2).State, m.began())
-			}
+
+			m.wantRow(1, fleet.Terminated)
+			m.wantRow(2, fleet.Failed)
+			m.wantBegan(2)
 			if told := w.cancelledAt(m.hosts[2].node); len(told) != 0 {
 				t.Errorf("a running host was cancelled at %v", told)
 			}
@@ -697,7 +856,9 @@ func TestLateAcceptanceIsCancelled(t *testing.T) {
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
 		m.takes = func() time.Duration { return 90 * time.Second } // so that the command lasts
-		m.serve(func() bool { return false })
+		m.serve(noLoss)
+
+		// Target 1 gets the command, but its answers are lost.
 		host := w.host
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			a, err := host(n, req)
@@ -706,11 +867,16 @@ func TestLateAcceptanceIsCancelled(t *testing.T) {
 			}
 			return a, err
 		}
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
-		if m.row(1).State != fleet.DeliveryTimedOut || m.hosts[1].result != fleet.Cancelled || len(w.cancelledAt(m.hosts[1].node)) != 1 {
-			t.Errorf("%s, it said %s, told at %v", m.row(1).State, m.hosts[1].result, w.cancelledAt(m.hosts[1].node))
+
+		m.wantRow(1, fleet.DeliveryTimedOut)
+		if got := m.hosts[1].result; got != fleet.Cancelled {
+			t.Errorf("the host's own result is %s, want Cancelled", got)
+		}
+		if told := w.cancelledAt(m.hosts[1].node); len(told) != 1 {
+			t.Errorf("the host was cancelled at %v, want once", told)
 		}
 		time.Sleep(time.Hour)
 	})
@@ -723,19 +889,18 @@ func TestAcceptanceCommittedLate(t *testing.T) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
-		m.serve(func() bool { return false })
+		m.serve(noLoss)
 		w.propose = func(body entry.Body) error {
 			if body.Kind() == entry.KindResults && time.Now().UnixNano() <= c.ReachBy()+int64(time.Second) {
 				return errors.New("no quorum")
 			}
 			return nil
 		}
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
-		if got := w.states(c); got[fleet.Success] != 2 {
-			t.Errorf("states %v", got)
-		}
+
+		w.wantCount(c, fleet.Success, 2)
 		time.Sleep(time.Hour)
 	})
 }
@@ -747,26 +912,25 @@ func TestUnresponsiveAfterRelease(t *testing.T) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
-		m.serve(func() bool { return false })
+		m.serve(noLoss)
 		turn := w.turn
 		w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-			if _, offline := state.TargetIndex(c, node(n)); offline && n == m.hosts[0].node {
-				return nil, errors.New("nobody there")
+			if n == m.hosts[0].node {
+				return nil, errNoHost
 			}
 			return turn(n, req)
 		}
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+
+		m.leadAndReport()
 		w.until("the first is released", func() bool { return m.row(0).State == fleet.Released })
 		over := time.Unix(0, c.OverBy(m.row(0).Released)).Add(Skew)
 		time.Sleep(time.Until(over) - time.Second)
-		if m.began() != 0 || m.row(0).State != fleet.Released {
-			t.Errorf("%d started while the unresponsive host is %s", m.began(), m.row(0).State)
-		}
+		m.wantRow(0, fleet.Released)
+		m.wantBegan(0)
+
 		w.until("it ends", w.ended(c))
-		if m.row(0).State != fleet.DeliveryTimedOut || m.began() != 2 {
-			t.Errorf("states %v, %d began", w.states(c), m.began())
-		}
+		m.wantRow(0, fleet.DeliveryTimedOut)
+		m.wantBegan(2)
 	})
 }
 
@@ -776,7 +940,7 @@ func TestReleasedAndForgotten(t *testing.T) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
-		m.serve(func() bool { return false })
+		m.serve(noLoss)
 		turn := w.turn
 		w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			m.mu.Lock()
@@ -786,11 +950,13 @@ func TestReleasedAndForgotten(t *testing.T) {
 			m.mu.Unlock()
 			return turn(n, req)
 		}
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
-		if got := w.states(c); got[fleet.Success] != 2 || len(w.delivered(m.hosts[0].node)) != 2 {
-			t.Errorf("states %v, delivered %v", got, w.delivered(m.hosts[0].node))
+
+		w.wantCount(c, fleet.Success, 2)
+		if at := w.delivered(m.hosts[0].node); len(at) != 2 {
+			t.Errorf("got deliveries at %v, want two", at)
 		}
 	})
 }
@@ -801,38 +967,29 @@ func TestHeldHostIsNotReleased(t *testing.T) {
 		c := w.paced(1, "1", "100%")
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Success)
-		m.serve(func() bool { return false })
-		var mu sync.Mutex
-		held := false
-		d := New(func() Config {
-			cfg := w.config()
-			cfg.Hold = func(id fleet.NodeID) bool {
-				mu.Lock()
-				defer mu.Unlock()
-				return held && w.hosts[id] == m.hosts[0].node
-			}
-			return cfg
-		}())
+		m.serve(noLoss)
+
+		var held atomic.Bool
+		cfg := w.config()
+		cfg.Hold = func(id fleet.NodeID) bool { return held.Load() && w.hosts[id] == m.hosts[0].node }
+		d := New(cfg)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- d.Lead(ctx) }()
-		defer func() { cancel(); <-done }()
+		defer func() {
+			cancel()
+			<-done
+		}()
+
 		time.Sleep(5 * time.Millisecond) // all hosts have the command
-		mu.Lock()
-		held = true
-		mu.Unlock()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+		held.Store(true)
+		go m.reports(t.Context(), func() *Dispatcher { return d }, noLoss)
 		w.until("the others end", func() bool { return m.row(1).State.Final() && m.row(2).State.Final() })
-		if m.row(0).State != fleet.Staged {
-			t.Errorf("the held one is %s", m.row(0).State)
-		}
-		mu.Lock()
-		held = false
-		mu.Unlock()
+		m.wantRow(0, fleet.Staged)
+
+		held.Store(false)
 		w.until("it ends", w.ended(c))
-		if got := w.states(c); got[fleet.Success] != 3 {
-			t.Errorf("states %v", got)
-		}
+		w.wantCount(c, fleet.Success, 3)
 	})
 }
 
@@ -847,30 +1004,25 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 			limit := 1 + r.IntN(n)
 			mayFail := r.IntN(n)
 			if limit == n {
-				mayFail = 0
+				mayFail = 0 // otherwise the command might have no rate control
 			}
 			c := w.paced(1, fmt.Sprint(limit), fmt.Sprint(mayFail))
 			m := newModel(t, w, c, seed)
-			loss := r.IntN(3)
+			loss := r.IntN(3) // in tenths
 			lose := func() bool { return m.rand.IntN(10) < loss }
 			m.serve(lose)
-			var mu sync.Mutex
-			var leader *Dispatcher
+
+			var leader atomic.Pointer[Dispatcher]
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var reporting sync.WaitGroup
-			reporting.Go(func() {
-				m.reports(ctx, func() *Dispatcher {
-					mu.Lock()
-					defer mu.Unlock()
-					return leader
-				}, lose)
-			})
+			reporting.Go(func() { m.reports(ctx, leader.Load, lose) })
+
+			// Each leader sees a few crashes and outages, and an election follows it.
 			for w.store().Command(c.ID).Open() {
 				d, stop := w.lead()
-				mu.Lock()
-				leader = d
-				mu.Unlock()
+				leader.Store(d)
+
 				for range 1 + r.IntN(5) {
 					time.Sleep(time.Duration(r.IntN(40_000)) * time.Millisecond)
 					m.mu.Lock()
@@ -883,12 +1035,12 @@ func TestDispatcherPacesAgainstModel(t *testing.T) {
 					}
 					m.mu.Unlock()
 				}
-				mu.Lock()
-				leader = nil
-				mu.Unlock()
+
+				leader.Store(nil)
 				stop()
 				time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 			}
+
 			cancel()
 			reporting.Wait()
 			m.mu.Lock()
@@ -907,7 +1059,9 @@ func TestReleaseInFlightWhenItStops(t *testing.T) {
 		m := newModel(t, w, c, 1)
 		m.steady(fleet.Failed)
 		m.takes = func() time.Duration { return 5 * time.Second }
-		m.serve(func() bool { return false })
+		m.serve(noLoss)
+
+		// The release of target 1 arrives just after target 0 has failed.
 		turn := w.turn
 		w.turn = func(n int, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			if n != m.hosts[1].node {
@@ -925,12 +1079,14 @@ func TestReleaseInFlightWhenItStops(t *testing.T) {
 			}()
 			return nil, errors.New("no answer yet")
 		}
-		d, _ := w.lead()
-		go m.reports(t.Context(), func() *Dispatcher { return d }, func() bool { return false })
+
+		m.leadAndReport()
 		w.until("it ends", w.ended(c))
 		time.Sleep(time.Second)
-		if told := w.cancelledAt(m.hosts[1].node); len(told) != 0 || m.row(1).State != fleet.Failed {
-			t.Errorf("the host is %s, and was cancelled at %v", m.row(1).State, told)
+
+		m.wantRow(1, fleet.Failed)
+		if told := w.cancelledAt(m.hosts[1].node); len(told) != 0 {
+			t.Errorf("the host was cancelled at %v, want never", told)
 		}
 	})
 }

@@ -1,5 +1,8 @@
 package dispatch
 
+// This file has the harness: a real Dispatcher and state machine, in simulated time. Functions that a
+// test can replace stand for the hosts, and the harness records what the dispatcher sends and proposes.
+
 import (
 	"bytes"
 	"context"
@@ -33,14 +36,19 @@ var (
 	fleetID     = fleet.IDOf(rootKey.Public())
 	operatorKey = key('O', 0)
 	errStale    = errors.New("the newest mint is too old to sign")
+	errNoHost   = errors.New("nobody there")
 )
 
 var keyFromSeed = testcheck.Memo(identity.KeyFromSeed)
 
-// key returns the deterministic key number n of a kind.
+// key returns the deterministic key number n of a kind: 'R' for root keys, 'O' for operators, 'A' for
+// agents, 'Q' for quorum keys and 'I' for issuers.
 func key(kind byte, n int) identity.PrivateKey {
 	return keyFromSeed([32]byte{kind, byte(n), byte(n >> 8)})
 }
+
+// node returns the ID of host n.
+func node(n int) fleet.NodeID { return fleet.NodeIDOf(key('A', n).Public()) }
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
@@ -93,27 +101,18 @@ func simulate(t *testing.T, name string, n int, f func(t *testing.T, w *world)) 
 	})
 }
 
+// newWorld returns a fleet of n hosts, all unreachable, whose only voter is host 0.
 func newWorld(t testing.TB, n int) *world {
 	t.Helper()
-	w := &world{t: t, fsm: raftfsm.New(fleetID), hosts: map[fleet.NodeID]int{}, begin: time.Now()}
-	w.host = func(int, *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-		return nil, errors.New("nobody there")
-	}
-	w.stop = func(int, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-		return nil, errors.New("nobody there")
-	}
-	w.turn = func(int, *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-		return nil, errors.New("nobody there")
-	}
-	w.query = func(int) (*rpc.DeliverResponse, error) {
-		return nil, errors.New("nobody there")
-	}
-	w.queries = map[int]int{}
+	w := &world{t: t, fsm: raftfsm.New(fleetID), hosts: map[fleet.NodeID]int{}, queries: map[int]int{}, begin: time.Now()}
+	w.host = func(int, *rpc.DeliverRequest) (*rpc.DeliverResponse, error) { return nil, errNoHost }
+	w.stop = func(int, *rpc.CancelRequest) (*rpc.DeliverResponse, error) { return nil, errNoHost }
+	w.turn = func(int, *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) { return nil, errNoHost }
+	w.query = func(int) (*rpc.DeliverResponse, error) { return nil, errNoHost }
+
 	now := time.Now()
 	cert, err := identity.NewRootCertificate(rootKey, "test", now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	genesis := identity.SignGenesis(rootKey, identity.GenesisPayload{
 		Trust: trustJSON(t, 1, 1), RootCertificate: cert, FleetName: "test",
 		Operator:  fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{operatorKey.Public()}, May: []string{"*"}, Created: now.UnixNano()},
@@ -121,6 +120,7 @@ func newWorld(t testing.TB, n int) *world {
 		GossipKey: bytes.Repeat([]byte{9}, 32),
 	})
 	w.must(&entry.Genesis{Payload: genesis})
+
 	txn := w.fsm.Store().Write() // enrollment is not what is tested here
 	for i := range n {
 		row := w.row(i)
@@ -130,10 +130,12 @@ func newWorld(t testing.TB, n int) *world {
 		}
 	}
 	txn.Commit()
+
 	w.entries = nil
 	return w
 }
 
+// row returns the record of host n.
 func (w *world) row(n int) fleet.Node {
 	k := key('A', n).Public()
 	return fleet.Node{
@@ -147,17 +149,15 @@ func trustJSON(t testing.TB, version uint32, voters int) []byte {
 	t.Helper()
 	tr := identity.Trust{Fleet: fleetID, Version: version, K: identity.ThresholdFor(voters)}
 	for i := range voters {
-		id := fleet.NodeIDOf(key('A', i).Public())
-		tr.Voters = append(tr.Voters, identity.TrustVoter{Node: id, Key: key('Q', i).Public()})
-		tr.Issuers = append(tr.Issuers, identity.TrustIssuer{Node: id, Key: key('I', i).Public()})
+		tr.Voters = append(tr.Voters, identity.TrustVoter{Node: node(i), Key: key('Q', i).Public()})
+		tr.Issuers = append(tr.Issuers, identity.TrustIssuer{Node: node(i), Key: key('I', i).Public()})
 	}
 	if version == 1 {
 		tr.FirstOperator = &identity.TrustOperator{Name: "ada", Key: operatorKey.Public()}
 	}
+
 	b, err := identity.SignTrust(rootKey, tr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testcheck.NoError(t, err)
 	return b
 }
 
@@ -170,6 +170,7 @@ func (w *world) set(f func()) {
 	f()
 }
 
+// now returns the time since the test began.
 func (w *world) now() time.Duration { return time.Since(w.begin) }
 
 // commit applies an entry, as the log would.
@@ -178,6 +179,7 @@ func (w *world) commit(_ context.Context, body entry.Body) (raftfsm.Answer, erro
 	if err != nil {
 		return raftfsm.Answer{}, err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.entries = append(w.entries, proposed{w.now(), body})
@@ -186,10 +188,12 @@ func (w *world) commit(_ context.Context, body entry.Body) (raftfsm.Answer, erro
 			return raftfsm.Answer{}, err
 		}
 	}
+
 	w.index++
 	return w.fsm.Apply(&raft.Log{Index: w.index, Type: raft.LogCommand, Data: b}).(raftfsm.Answer), nil
 }
 
+// must commits an entry that has to be accepted, and returns its result.
 func (w *world) must(body entry.Body) any {
 	w.t.Helper()
 	a, err := w.commit(w.t.Context(), body)
@@ -197,13 +201,12 @@ func (w *world) must(body entry.Body) any {
 		err = a.Err
 	}
 	if err != nil {
-		w.t.Fatalf("%s: %v", body.Kind(), err)
+		w.t.Fatalf("the %s entry was not applied: %v", body.Kind(), err)
 	}
 	return a.Value
 }
 
-// send makes a command for all hosts, with a minute to deliver it and 100 s to
-// run.
+// send makes command number n for all hosts, with a minute to deliver it and 100 s to run.
 func (w *world) send(n int) *fleet.Command {
 	w.t.Helper()
 	return w.sendWith(n, func(*entry.SendCommandV1) {})
@@ -219,13 +222,12 @@ func (w *world) sendWith(n int, change func(*entry.SendCommandV1)) *fleet.Comman
 	}
 	change(&req)
 	request, err := json.Marshal(req)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testcheck.NoError(w.t, err)
+
 	now := time.Now()
 	proof := identity.SignProof(operatorKey, identity.Proof{
-		Fleet: fleetID, Operator: "ada", Operation: "SendCommand", Body: fleet.Sum(request), Nonce: [16]byte{byte(n), byte(n >> 8), byte(n >> 16)},
-		NotAfter: now.Add(5 * time.Minute).UnixNano(),
+		Fleet: fleetID, Operator: "ada", Operation: "SendCommand", Body: fleet.Sum(request),
+		Nonce: [16]byte{byte(n), byte(n >> 8), byte(n >> 16)}, NotAfter: now.Add(5 * time.Minute).UnixNano(),
 	})
 	return w.must(&entry.SendCommand{
 		Authority: entry.Authority{Stamp: now.UnixNano(), ID: fmt.Sprintf("00000000-0000-4000-8000-%012x", n), Request: request, Proof: proof},
@@ -239,6 +241,7 @@ func (w *world) collect(_ context.Context, c *fleet.Command) (*ticket.Signed, er
 	if time.Since(time.Unix(0, c.Mint.NotBefore)) > time.Minute {
 		return nil, fmt.Errorf("mint %d: %w", c.Mint.N, errStale)
 	}
+
 	trust := w.store().Trust()
 	b := ticket.ForCommand(c, trust.Fleet, trust.Epoch).Bytes()
 	s := &ticket.Signed{Ticket: b}
@@ -260,6 +263,7 @@ func (w *world) config() Config {
 			w.mu.Unlock()
 			return host(n, req)
 		},
+
 		Query: func(_ context.Context, to fleet.NodeID, _ *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
 			n := w.hosts[to]
 			w.mu.Lock()
@@ -268,10 +272,12 @@ func (w *world) config() Config {
 			w.mu.Unlock()
 			return query(n)
 		},
+
 		SignCancel: func(c *fleet.Command, indexes []uint32) ([]byte, error) {
 			trust := w.store().Trust()
 			return ticket.SignCancel(key('Q', 0), ticket.CancelOf(c, ticket.Root(c.Targets), trust.Fleet, trust.Epoch, indexes)), nil
 		},
+
 		Cancel: func(_ context.Context, to fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			n := w.hosts[to]
 			w.mu.Lock()
@@ -280,16 +286,20 @@ func (w *world) config() Config {
 			w.mu.Unlock()
 			return stop(n, req)
 		},
+
 		SignRelease: func(c *fleet.Command, released int64, indexes []uint32) ([]byte, error) {
 			trust := w.store().Trust()
-			return ticket.SignRelease(key('Q', 0), ticket.ReleaseOf(c, ticket.Root(c.Targets), trust.Fleet, trust.Epoch, released, indexes)), nil
+			release := ticket.ReleaseOf(c, ticket.Root(c.Targets), trust.Fleet, trust.Epoch, released, indexes)
+			return ticket.SignRelease(key('Q', 0), release), nil
 		},
+
 		Release: func(_ context.Context, to fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
 			w.mu.Lock()
 			turn := w.turn
 			w.mu.Unlock()
 			return turn(w.hosts[to], req)
 		},
+
 		Keep: func(b [][]byte) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -299,6 +309,7 @@ func (w *world) config() Config {
 			w.kept = append(w.kept, b...)
 			return nil
 		},
+
 		Copy: func(_ context.Context, details [][]byte) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -306,6 +317,7 @@ func (w *world) config() Config {
 				w.copied = append(w.copied, fleet.Sum(d))
 			}
 		},
+
 		Now: time.Now, Logger: quiet(),
 	}
 }
@@ -316,13 +328,14 @@ func (w *world) lead() (d *Dispatcher, stop func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- d.Lead(ctx) }()
+
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
 			w.t.Errorf("Lead: %v", err)
 		}
 		if n := len(d.slots); n != 0 {
-			w.t.Errorf("%d slots for deliveries are still taken", n)
+			w.t.Errorf("%d slots for deliveries are still taken, want 0", n)
 		}
 	})
 	w.t.Cleanup(stop)
@@ -331,7 +344,7 @@ func (w *world) lead() (d *Dispatcher, stop func()) {
 
 // result returns host n's signed result for c.
 func (w *world) result(c *fleet.Command, n int, change ...func(*ticket.Result)) []byte {
-	id := fleet.NodeIDOf(key('A', n).Public())
+	id := node(n)
 	index, _ := state.TargetIndex(c, id)
 	now := time.Now().UnixNano()
 	r := ticket.Result{
@@ -357,13 +370,30 @@ func (w *world) states(c *fleet.Command) map[fleet.InvocationState]int {
 	return m
 }
 
+// state returns the state of host n's row.
 func (w *world) state(c *fleet.Command, n int) fleet.InvocationState {
 	w.t.Helper()
-	index, ok := state.TargetIndex(c, fleet.NodeIDOf(key('A', n).Public()))
+	index, ok := state.TargetIndex(c, node(n))
 	if !ok {
 		w.t.Fatalf("host %d is not a target", n)
 	}
 	return w.store().Invocation(c.ID, index).State
+}
+
+// wantState checks the state of host n's row.
+func (w *world) wantState(c *fleet.Command, n int, want fleet.InvocationState) {
+	w.t.Helper()
+	if got := w.state(c, n); got != want {
+		w.t.Errorf("host %d is %s, want %s", n, got, want)
+	}
+}
+
+// wantCount checks how many of a command's rows have a state.
+func (w *world) wantCount(c *fleet.Command, s fleet.InvocationState, want int) {
+	w.t.Helper()
+	if got := w.states(c); got[s] != want {
+		w.t.Errorf("got the states %v, want %d %s", got, want, s)
+	}
 }
 
 // delivered returns the times of the deliveries to a host.
@@ -403,6 +433,7 @@ func (w *world) until(what string, cond func() bool) {
 	w.t.Fatalf("%s: timed out after a day", what)
 }
 
+// ended returns the condition for until that a command has ended.
 func (w *world) ended(c *fleet.Command) func() bool {
 	return func() bool { return !w.store().Command(c.ID).Open() }
 }
