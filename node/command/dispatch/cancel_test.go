@@ -29,15 +29,16 @@ func (w *world) cancel(c *fleet.Command, hosts ...int) {
 		req.InstanceIds = append(req.InstanceIds, string(node(n)))
 	}
 	request, err := json.Marshal(req)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	testcheck.NoError(w.t, err)
+
 	now := time.Now()
 	var nonce [16]byte
 	w.set(func() { nonce = [16]byte{15: 1, 14: byte(len(w.entries)), 13: byte(len(w.entries) >> 8)} })
-	w.must(&entry.CancelCommand{Authority: entry.Authority{Stamp: now.UnixNano(), Request: request, Proof: identity.SignProof(operatorKey, identity.Proof{
-		Fleet: fleetID, Operator: "ada", Operation: "CancelCommand", Body: fleet.Sum(request), Nonce: nonce, NotAfter: now.Add(5 * time.Minute).UnixNano(),
-	})}})
+	proof := identity.SignProof(operatorKey, identity.Proof{
+		Fleet: fleetID, Operator: "ada", Operation: "CancelCommand", Body: fleet.Sum(request),
+		Nonce: nonce, NotAfter: now.Add(5 * time.Minute).UnixNano(),
+	})
+	w.must(&entry.CancelCommand{Authority: entry.Authority{Stamp: now.UnixNano(), Request: request, Proof: proof}})
 }
 
 // stops answers like a host that has the command and is stopping it.
@@ -73,23 +74,31 @@ func checkCancel(t *testing.T, w *world, c *fleet.Command, n int, req *rpc.Cance
 		err = req.Validate()
 	}
 	if err != nil {
-		t.Error(err)
+		t.Errorf("the cancel is invalid: %v", err)
 		return &ticket.SignedCancel{}
 	}
-	if s.Command != c.ID || s.Attempt != c.Attempt || s.Created != c.Created || s.NotAfter != c.NotAfter || s.Expires != c.Expires ||
-		!ticket.VerifyPath(s.Root, s.Targets, req.Index, node(n), req.Path) || !s.Covers(req.Index) {
+
+	if s.Command != c.ID || s.Attempt != c.Attempt {
+		t.Errorf("the cancel is for %s attempt %d, want %s attempt %d", s.Command, s.Attempt, c.ID, c.Attempt)
+	}
+	if got, want := [3]int64{s.Created, s.NotAfter, s.Expires}, [3]int64{c.Created, c.NotAfter, c.Expires}; got != want {
+		t.Errorf("the cancel has the times %v, want the command's %v", got, want)
+	}
+	if !ticket.VerifyPath(s.Root, s.Targets, req.Index, node(n), req.Path) || !s.Covers(req.Index) {
 		t.Errorf("host %d is not covered by %+v as target %d", n, s.Cancel, req.Index)
 	}
 	return s
 }
 
+// A cancel goes at once to each host that it names and that has not finished. The host's own result
+// decides its row, even if that is a failure.
 func TestCancel(t *testing.T) {
 	simulate(t, "all", 4, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = func(n int, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			switch n {
 			case 0:
-				return nil, errors.New("nobody there")
+				return nil, errNoHost
 			case 2:
 				return w.done(c, 2, fleet.Success), nil
 			}
@@ -97,7 +106,7 @@ func TestCancel(t *testing.T) {
 		}
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			if s := checkCancel(t, w, c, n, req); len(s.Indexes) != 0 {
-				t.Errorf("a cancel of all names %v", s.Indexes)
+				t.Errorf("a cancel of all names the targets %v, want none", s.Indexes)
 			}
 			switch n {
 			case 0: // never delivered
@@ -107,53 +116,68 @@ func TestCancel(t *testing.T) {
 			}
 			return stops(n, req)
 		}
+
 		d, _ := w.lead()
 		time.Sleep(2 * time.Second)
 		w.cancel(c)
 		synctest.Wait()
+
 		want := map[int]fleet.InvocationState{0: fleet.Cancelled, 1: fleet.CancelInProgress, 2: fleet.Success, 3: fleet.Failed}
 		for n, s := range want {
-			if got := w.state(c, n); got != s {
-				t.Errorf("host %d is %d, want %d", n, got, s)
-			}
-			if sent := len(w.cancelledAt(n)) > 0; sent == (n == 2) {
-				t.Errorf("host %d: a cancel was sent: %v", n, sent)
+			w.wantState(c, n, s)
+			// Only host 2 is known to have finished.
+			if sent := len(w.cancelledAt(n)) > 0; sent != (n != 2) {
+				t.Errorf("a cancel was sent to host %d: %t, want %t", n, sent, n != 2)
 			}
 		}
+
+		// The command ends when host 1 has stopped.
 		time.Sleep(time.Second)
-		if _, err := d.Report(t.Context(), node(1), w.result(c, 1, func(r *ticket.Result) { r.State = fleet.Cancelled }), nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := d.Report(t.Context(), node(1), w.result(c, 1, func(r *ticket.Result) { r.State = fleet.Cancelled }), nil)
+		testcheck.NoError(t, err)
 		if c = w.store().Command(c.ID); c.Open() || c.Count(fleet.Cancelled) != 2 {
-			t.Errorf("command %+v", c)
+			t.Errorf("got the command %+v, want it ended with 2 hosts cancelled", c)
 		}
+
 		before := len(w.delivered(0))
 		time.Sleep(time.Hour)
-		if len(w.delivered(0)) != before || len(w.proposals(entry.KindExpire)) != 0 || len(w.proposals(entry.KindMint)) != 0 {
-			t.Error("dispatching continued after the command ended")
+		if n := len(w.delivered(0)) - before; n != 0 {
+			t.Errorf("got %d deliveries after the command ended, want 0", n)
+		}
+		for _, kind := range []entry.Kind{entry.KindExpire, entry.KindMint} {
+			if n := len(w.proposals(kind)); n != 0 {
+				t.Errorf("got %d %s entries, want 0", n, kind)
+			}
 		}
 	})
+
 	simulate(t, "some", 3, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			if s := checkCancel(t, w, c, n, req); !slices.Equal(s.Indexes, []uint32{req.Index}) {
-				t.Errorf("a cancel of target %d names %v", req.Index, s.Indexes)
+				t.Errorf("a cancel of target %d names %v, want only that target", req.Index, s.Indexes)
 			}
 			return w.done(c, n, fleet.Cancelled), nil
 		}
+
 		w.lead()
 		time.Sleep(time.Second)
 		w.cancel(c, 1)
 		synctest.Wait()
-		if w.state(c, 1) != fleet.Cancelled || w.state(c, 0) != fleet.Pending {
-			t.Errorf("states %v", w.states(c))
-		}
+		w.wantState(c, 1, fleet.Cancelled)
+		w.wantState(c, 0, fleet.Pending)
+
+		// The others still run it when they become reachable.
 		w.set(func() { w.host = accepts })
 		time.Sleep(10 * time.Second)
-		if w.state(c, 0) != fleet.InProgress || w.state(c, 2) != fleet.InProgress || len(w.cancelledAt(0))+len(w.cancelledAt(2)) != 0 {
-			t.Errorf("states %v", w.states(c))
+		for _, n := range []int{0, 2} {
+			w.wantState(c, n, fleet.InProgress)
+			if at := w.cancelledAt(n); len(at) != 0 {
+				t.Errorf("host %d was cancelled at %v, want never", n, at)
+			}
 		}
 	})
+
 	simulate(t, "many", 600, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.host = accepts
@@ -163,11 +187,14 @@ func TestCancel(t *testing.T) {
 		}
 		w.lead()
 		w.until("accepted", func() bool { return w.states(c)[fleet.InProgress] == 600 })
+
 		w.cancel(c)
 		begin := time.Now()
 		w.until("ended", w.ended(c))
-		if took := time.Since(begin); took > 2*time.Second || w.states(c)[fleet.Cancelled] != 600 {
-			t.Errorf("after %s states %v", took, w.states(c))
+
+		w.wantCount(c, fleet.Cancelled, 600)
+		if took := time.Since(begin); took > 2*time.Second {
+			t.Errorf("the cancel took %s, want at most 2s", took)
 		}
 	})
 }
@@ -180,24 +207,28 @@ func TestCancelUnreachable(t *testing.T) {
 		w.host = onlySecondAccepts
 		w.lead()
 		time.Sleep(10 * time.Second)
+
 		w.cancel(c)
-		var at []time.Duration
 		w.until("ended", w.ended(c))
+
+		// Host 0 never got the command, so it counts as cancelled once it can no longer start. The
+		// outcome on host 1 stays unknown.
+		var at []time.Duration
 		for _, p := range w.proposals(entry.KindExpire) {
 			at = append(at, p.at)
 		}
 		wantTimes(t, "expired", at, []time.Duration{time.Minute + Skew + 1, time.Duration(c.Expires-c.Created) + Skew + 1})
-		if w.state(c, 0) != fleet.Cancelled || w.state(c, 1) != fleet.DeliveryTimedOut {
-			t.Errorf("states %v", w.states(c))
-		}
+		w.wantState(c, 0, fleet.Cancelled)
+		w.wantState(c, 1, fleet.DeliveryTimedOut)
+
 		for n := range 2 {
 			tries := w.cancelledAt(n)
 			if len(tries) < 10 || tries[0] != 10*time.Second {
-				t.Errorf("cancels to host %d at %v", n, tries)
+				t.Errorf("cancels to host %d at %v, want at least 10, starting at 10s", n, tries)
 			}
 			for i, at := range tries[1:] {
 				if at-tries[i] > maxRetry {
-					t.Errorf("host %d had no cancel from %s to %s", n, tries[i], at)
+					t.Errorf("host %d had no cancel from %s to %s, want one every %s", n, tries[i], at, maxRetry)
 				}
 			}
 		}
@@ -220,12 +251,12 @@ func TestCancelNotReady(t *testing.T) {
 			}
 			w.lead()
 			synctest.Wait()
+
 			w.cancel(c)
 			time.Sleep(time.Second)
+
 			wantTimes(t, "cancels", w.cancelledAt(0), seconds(0, 0)) // at once, with the trust.json
-			if s := w.state(c, 0); s != fleet.Cancelled {
-				t.Errorf("state %s", s)
-			}
+			w.wantState(c, 0, fleet.Cancelled)
 		})
 	}
 }
@@ -237,13 +268,15 @@ func TestCancelSlowHost(t *testing.T) {
 		w.host, w.stop = accepts, stops
 		w.lead()
 		time.Sleep(time.Second)
+
 		w.cancel(c)
 		time.Sleep(30 * time.Second)
+
 		if n := len(w.cancelledAt(0)); n < 4 || n > 8 {
-			t.Errorf("%d cancels in 30 s", n)
+			t.Errorf("got %d cancels in 30 s, want 4 to 8", n)
 		}
 		if n := len(w.proposals(entry.KindResults)); n != 1 {
-			t.Errorf("%d entries say that the host has it", n)
+			t.Errorf("%d entries say that the host has it, want 1", n)
 		}
 	})
 }
@@ -258,22 +291,24 @@ func TestCancelOvertakesADelivery(t *testing.T) {
 			<-ctx.Done()
 			return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 		}
+
 		w.stop = stops
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- New(cfg).Lead(ctx) }()
 		time.Sleep(time.Second)
+
 		w.cancel(c)
 		time.Sleep(time.Second)
+
 		if at := w.cancelledAt(0); len(at) == 0 || at[0] != time.Second {
-			t.Errorf("cancels at %v", at)
+			t.Errorf("cancels at %v, want the first at 1s", at)
 		}
-		if s := w.state(c, 0); s != fleet.CancelInProgress {
-			t.Errorf("state %d", s)
-		}
+		w.wantState(c, 0, fleet.CancelInProgress)
+
 		cancel()
 		if err := <-ended; err != nil {
-			t.Error(err)
+			t.Errorf("Lead: %v", err)
 		}
 	})
 }
@@ -286,21 +321,25 @@ func TestCancelNewLeader(t *testing.T) {
 		_, stop := w.lead()
 		time.Sleep(time.Second)
 		stop()
+
 		w.cancel(c) // the leader dies after the commit
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			return w.done(c, n, fleet.Cancelled), nil
 		}
 		w.lead()
 		time.Sleep(time.Second)
-		if w.store().Command(c.ID).Open() || w.states(c)[fleet.Cancelled] != 2 {
-			t.Errorf("states %v", w.states(c))
+
+		w.wantCount(c, fleet.Cancelled, 2)
+		if w.store().Command(c.ID).Open() {
+			t.Error("the command is open, want it ended")
 		}
-		if n := len(w.delivered(0)); n != 3 { // all by the first leader
-			t.Errorf("%d deliveries", n)
+		if n := len(w.delivered(0)); n != 3 {
+			t.Errorf("got %d deliveries, want only the first leader's 3", n)
 		}
 	})
 }
 
+// The leader cannot sign a cancel for five seconds. It keeps trying, and sends the cancel once it can.
 func TestCancelIsSignedLater(t *testing.T) {
 	simulate(t, "", 1, func(t *testing.T, w *world) {
 		c := w.send(1)
@@ -308,6 +347,7 @@ func TestCancelIsSignedLater(t *testing.T) {
 		w.stop = func(n int, _ *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			return w.done(c, n, fleet.Cancelled), nil
 		}
+
 		cfg := w.config()
 		sign := cfg.SignCancel
 		cfg.SignCancel = func(c *fleet.Command, indexes []uint32) ([]byte, error) {
@@ -316,14 +356,16 @@ func TestCancelIsSignedLater(t *testing.T) {
 			}
 			return sign(c, indexes)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		time.AfterFunc(time.Second, func() { w.cancel(c) })
 		if err := New(cfg).Lead(ctx); err != nil {
-			t.Error(err)
+			t.Errorf("Lead: %v", err)
 		}
+
 		if at := w.cancelledAt(0); len(at) != 1 || at[0] < 5*time.Second || at[0] > 6*time.Second {
-			t.Errorf("cancels at %v", at)
+			t.Errorf("cancels at %v, want one between 5s and 6s", at)
 		}
 	})
 }
@@ -349,6 +391,7 @@ func TestDispatchAgainstModel(t *testing.T) {
 	for seed := range rounds {
 		simulate(t, fmt.Sprintf("seed %d", seed), 6, func(t *testing.T, w *world) { modelRound(t, w, seed, met) })
 	}
+
 	for _, s := range []fleet.InvocationState{fleet.Success, fleet.Cancelled, fleet.Interrupted, fleet.DeliveryTimedOut} {
 		if met[s] == 0 && !testing.Short() {
 			t.Errorf("nothing ended as %s: the rounds test too little (%v)", s, met)
@@ -356,6 +399,7 @@ func TestDispatchAgainstModel(t *testing.T) {
 	}
 }
 
+// modelRound runs one command on six agents, and adds its final states to met.
 func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationState]int) {
 	r := rand.New(rand.NewPCG(seed, 77))
 	var mu sync.Mutex // guards r and what follows
@@ -366,12 +410,15 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		agents[n] = &agent{}
 		offline[n] = r.IntN(5) == 0
 	}
+
 	// Random choice rarely leaves a host both offline and uncanceled until its deadline.
 	forgotten := seed%21 == 20 // force that case for host 0
 	offline[0] = offline[0] || forgotten
 	loss := r.IntN(60) // percent
 	c := w.send(1)
+
 	chance := func(percent int) bool { return r.IntN(100) < percent }
+
 	// settle advances an agent to the current time.
 	settle := func(a *agent) {
 		if a.has && a.result == 0 && !time.Now().Before(a.ends) {
@@ -381,12 +428,15 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			}
 		}
 	}
+
 	answer := func(n int, a *agent) *rpc.DeliverResponse {
 		if a.result == 0 {
 			return &rpc.DeliverResponse{State: rpc.DeliverAccepted}
 		}
 		return w.done(c, n, a.result)
 	}
+
+	// The agents answer deliveries and cancels. Each request and each answer can be lost.
 	w.set(func() {
 		w.host = func(n int, _ *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			mu.Lock()
@@ -394,6 +444,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			if offline[n] || chance(loss) {
 				return nil, errors.New("lost on its way")
 			}
+
 			a := agents[n]
 			settle(a)
 			if !a.has && a.result == 0 {
@@ -408,11 +459,13 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 					}
 				}
 			}
+
 			if chance(loss) {
 				return nil, errors.New("answer lost")
 			}
 			return answer(n, a), nil
 		}
+
 		w.stop = func(n int, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 			checkCancel(t, w, c, n, req)
 			mu.Lock()
@@ -420,6 +473,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			if offline[n] || chance(loss) {
 				return nil, errors.New("lost on its way")
 			}
+
 			a := agents[n]
 			settle(a)
 			a.cancelAcked = true
@@ -430,12 +484,15 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			default:
 				a.result = fleet.Cancelled // killed
 			}
+
 			if chance(loss) {
 				return nil, errors.New("answer lost")
 			}
 			return answer(n, a), nil
 		}
 	})
+
+	// In each step, a host can disconnect or return, the leader can change, or the operator can cancel.
 	var d *Dispatcher
 	stop := func() {}
 	cancelled := [hosts]bool{}
@@ -444,6 +501,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		if step > 3000 {
 			t.Fatalf("seed %d: not ended after %s: %v", seed, w.now(), w.states(c))
 		}
+
 		mu.Lock()
 		what, host, later := r.IntN(40), r.IntN(hosts), time.Duration(r.IntN(3000))*time.Millisecond
 		if forgotten {
@@ -460,6 +518,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			}
 		}
 		mu.Unlock()
+
 		switch {
 		case what == 3 && d != nil:
 			stop()
@@ -473,6 +532,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 			cancelled = [hosts]bool{true, true, true, true, true, true}
 			w.cancel(c)
 		}
+
 		if d != nil {
 			for _, n := range ready {
 				ctx, give := context.WithTimeout(t.Context(), time.Minute)
@@ -490,6 +550,8 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 	if d != nil {
 		stop()
 	}
+
+	// Each row must agree with what its agent did.
 	mu.Lock()
 	defer mu.Unlock()
 	for n, a := range agents {
@@ -499,7 +561,7 @@ func modelRound(t *testing.T, w *world, seed uint64, met map[fleet.InvocationSta
 		byHost := len(row.Signature) > 0
 		switch {
 		case a.runs > 1:
-			t.Errorf("host %d ran it %d times", n, a.runs)
+			t.Errorf("host %d ran it %d times, want at most once", n, a.runs)
 		case byHost && row.State != a.result:
 			t.Errorf("row %d is %s, the host says %s", n, row.State, a.result)
 		case row.State == fleet.Success && (a.runs != 1 || !byHost):

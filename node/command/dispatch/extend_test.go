@@ -97,7 +97,7 @@ func (w *world) wantEndings(d *Dispatcher, c *fleet.Command, want endings) {
 	defer cancel()
 	leading.Go(func() {
 		if err := d.Lead(ctx); err != nil {
-			w.t.Error(err)
+			w.t.Errorf("Lead: %v", err)
 		}
 	})
 	w.until("the command ends", w.ended(c))
@@ -111,6 +111,8 @@ func (w *world) wantEndings(d *Dispatcher, c *fleet.Command, want endings) {
 	}
 }
 
+// The first leader is elected near or after a command's deadline. Within a limit, it extends the deadline
+// for the hosts that were online in time, and for no others.
 func TestLateLeader(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
@@ -193,7 +195,7 @@ func TestSlowDeliveryUnderRateControl(t *testing.T) {
 		w.wantEndings(hosts.leader(), c, endings{ranInTime: 9, fleet.ReasonNotDelivered: 1})
 
 		if waited := time.Duration(w.store().Command(c.ID).ReachBy() - c.Created); waited > 5*time.Minute {
-			t.Errorf("the leader tried for %s", waited)
+			t.Errorf("the leader tried for %s, want at most 5m", waited)
 		}
 	})
 }
@@ -215,6 +217,7 @@ func TestFailedRelayIsNoAttempt(t *testing.T) {
 	})
 }
 
+// The leader did not cause the delay of a host that is offline, held or not ready, so the deadline stays.
 func TestOnlyTheLeadersDelayExtends(t *testing.T) {
 	offline := func(fleet.NodeID) (time.Duration, bool) { return 0, false }
 	held := func(fleet.NodeID) bool { return true }
@@ -238,8 +241,8 @@ func TestOnlyTheLeadersDelayExtends(t *testing.T) {
 
 			c := w.send(1)
 			w.wantEndings(New(cfg), c, endings{tc.reason: 1})
-			if w.store().Command(c.ID).ExtendedTo != 0 {
-				t.Error("the deadline was extended")
+			if got := w.store().Command(c.ID).ExtendedTo; got != 0 {
+				t.Errorf("the deadline was extended to %d, want no extension", got)
 			}
 		})
 	}
@@ -256,6 +259,7 @@ func (w *world) releasedAndAbandoned() *fleet.Command {
 	return c
 }
 
+// A new leader renews a release that its predecessor never sent, but only for a host that was online.
 func TestReleaseRenewal(t *testing.T) {
 	simulate(t, "an online host starts", 2, func(_ *testing.T, w *world) {
 		hosts := newPunctualHosts(w, entry.ExtendLevel)

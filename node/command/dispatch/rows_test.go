@@ -29,6 +29,8 @@ func TestIndexHasEveryRowWithAnOrder(t *testing.T) {
 	}
 }
 
+// Hosts that never answer could occupy all delivery slots with their retries. The last target still gets a
+// try.
 func TestHostsThatTimeOutDoNotStarveOthers(t *testing.T) {
 	const hosts = 2*maxPerCommand + 1
 	simulate(t, "", hosts, func(t *testing.T, w *world) {
@@ -47,6 +49,8 @@ func TestHostsThatTimeOutDoNotStarveOthers(t *testing.T) {
 	})
 }
 
+// The leader's work for each host of a rate-controlled command is the same with 10,000 hosts as with
+// 1,000.
 func TestRolloutCostPerHostDoesNotGrow(t *testing.T) {
 	testcheck.Long(t)
 	var small, large rolloutCost
@@ -55,7 +59,7 @@ func TestRolloutCostPerHostDoesNotGrow(t *testing.T) {
 
 	t.Logf("for each host of 1,000: %+v; of 10,000: %+v", small, large)
 	if large.visits > 1.2*small.visits || large.releases > small.releases {
-		t.Error("the cost grows with the number of hosts")
+		t.Errorf("each of 10,000 hosts costs %+v, want about as much as each of 1,000: %+v", large, small)
 	}
 }
 

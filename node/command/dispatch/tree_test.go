@@ -3,7 +3,6 @@ package dispatch
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -106,52 +105,75 @@ func (h *simHost) currentFaults() faults {
 
 // evil is the behavior of a compromised relay. Nil functions behave honestly.
 type evil struct {
-	leaf  bool                                                                                  // misbehaves even without children
-	serve func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool // returns true to skip normal serving
-	up    func(up *rpc.CarryUp) []*rpc.CarryUp
-	order func(order *rpc.CarryOrder) // modifies the order sent to its children
-	drops func(m *rpc.CarryDown) bool // selects the voter messages to drop
+	leaf bool // misbehaves even without children
+
+	// serve returns true to skip normal serving.
+	serve func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool
+
+	up    func(up *rpc.CarryUp) []*rpc.CarryUp // replaces each report to its parent
+	order func(order *rpc.CarryOrder)          // modifies the order sent to its children
+	drops func(m *rpc.CarryDown) bool          // selects the voter messages to drop
 }
 
+// newForest returns n healthy hosts without a leader. A command runs for 50 ms.
 func newForest(t *testing.T, n int) *forest {
 	f := &forest{world: newWorld(t, n), takes: 50 * time.Millisecond, tried: map[fleet.NodeID]bool{}}
 	for i := range n {
-		h := &simHost{f: f, n: i, id: f.row(i).ID, runs: map[fleet.CommandID]int{}, results: map[fleet.CommandID][]byte{},
-			accepted: map[fleet.CommandID]bool{}, acked: map[fleet.CommandID]bool{}, watchers: map[*simJob]bool{},
-			stop: map[fleet.CommandID]context.CancelFunc{}, staged: map[fleet.CommandID]*ticket.Ticket{}}
-		h.ctx, h.down = context.WithCancel(t.Context())
-		h.relay = relay.New(relay.Config{
-			Self: h.id, Fleet: fleetID, Key: key('A', i), Trust: func() *identity.Trust { return f.store().Trust() },
-			Time: func() (time.Time, bool) { return time.Now(), true },
-			Job: func(c fleet.CommandID, _ uint32) relay.Job {
-				j := &simJob{h: h, command: c, result: make(chan runcmd.Answer, 1)}
-				h.mu.Lock()
-				defer h.mu.Unlock()
-				h.watchers[j] = true
-				return j
-			},
-			Cancel: func(_ context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-				return h.cancel(req), nil
-			},
-			Release: func(_ context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-				return h.release(req), nil
-			},
-			Open: func(ctx context.Context, to fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
-				if evil := h.currentFaults().evil; evil.order != nil {
-					changed := *order
-					evil.order(&changed)
-					order = &changed
-				}
-				if _, open := h.dialled.LoadOrStore(to, true); !open && h.currentFaults().dials > 0 && !pauseFor(ctx, h.currentFaults().dials) {
-					return nil, ctx.Err()
-				}
-				return f.open(ctx, h.ctx, to, order)
-			},
-			Life: t.Context(), Logger: quiet(),
-		})
-		f.hosts = append(f.hosts, h)
+		f.hosts = append(f.hosts, f.newHost(i))
 	}
 	return f
+}
+
+func (f *forest) newHost(n int) *simHost {
+	h := &simHost{
+		f: f, n: n, id: f.row(n).ID,
+		runs:     map[fleet.CommandID]int{},
+		results:  map[fleet.CommandID][]byte{},
+		accepted: map[fleet.CommandID]bool{},
+		stop:     map[fleet.CommandID]context.CancelFunc{},
+		staged:   map[fleet.CommandID]*ticket.Ticket{},
+		acked:    map[fleet.CommandID]bool{},
+		watchers: map[*simJob]bool{},
+	}
+	h.ctx, h.down = context.WithCancel(f.t.Context())
+
+	h.relay = relay.New(relay.Config{
+		Self: h.id, Fleet: fleetID, Key: key('A', n), Trust: func() *identity.Trust { return f.store().Trust() },
+		Time: func() (time.Time, bool) { return time.Now(), true },
+		Job:  h.newJob,
+		Cancel: func(_ context.Context, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
+			return h.cancel(req), nil
+		},
+		Release: func(_ context.Context, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+			return h.release(req), nil
+		},
+		Open: h.openChild,
+		Life: f.t.Context(), Logger: quiet(),
+	})
+	return h
+}
+
+func (h *simHost) newJob(c fleet.CommandID, _ uint32) relay.Job {
+	j := &simJob{h: h, command: c, result: make(chan runcmd.Answer, 1)}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.watchers[j] = true
+	return j
+}
+
+// openChild passes an order on to the next host in the tree.
+func (h *simHost) openChild(ctx context.Context, to fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
+	if evil := h.currentFaults().evil; evil.order != nil {
+		changed := *order
+		evil.order(&changed)
+		order = &changed
+	}
+
+	_, connected := h.dialled.LoadOrStore(to, true)
+	if delay := h.currentFaults().dials; !connected && delay > 0 && !pauseFor(ctx, delay) {
+		return nil, ctx.Err()
+	}
+	return h.f.open(ctx, h.ctx, to, order)
 }
 
 // lead starts a leader that delivers through relays.
@@ -166,6 +188,8 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 			return ticket.SignAck(key('Q', 0), &ticket.Ack{Fleet: fleetID, Index: index, Results: results})
 		},
 	}
+
+	// The leader can also call a host directly. The tests count those calls.
 	cfg.Deliver = func(ctx context.Context, to fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		h := f.hosts[f.world.hosts[to]]
 		f.mu.Lock()
@@ -175,6 +199,7 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 		}
 		f.tried[to] = true
 		f.mu.Unlock()
+
 		resp, err := h.deliver(ctx, req)
 		if err == nil {
 			f.count(1)
@@ -186,9 +211,10 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 		f.mu.Lock()
 		f.cancelled++
 		f.mu.Unlock()
+
 		h := f.hosts[f.world.hosts[to]]
 		if h.ctx.Err() != nil {
-			return nil, errors.New("nobody there")
+			return nil, errNoHost
 		}
 		return h.cancel(req), nil
 	}
@@ -197,12 +223,14 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 		f.mu.Lock()
 		f.released++
 		f.mu.Unlock()
+
 		h := f.hosts[f.world.hosts[to]]
 		if h.ctx.Err() != nil {
-			return nil, errors.New("nobody there")
+			return nil, errNoHost
 		}
 		return h.release(req), nil
 	}
+
 	for _, c := range change {
 		c(&cfg)
 	}
@@ -210,6 +238,7 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 	f.mu.Lock()
 	f.d = d
 	f.mu.Unlock()
+
 	ctx, cancel := context.WithCancel(f.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- d.Lead(ctx) }()
@@ -221,6 +250,16 @@ func (f *forest) lead(change ...func(*Config)) (stop func()) {
 	})
 }
 
+// shutDown stops the leader and all hosts, and lets their goroutines end.
+func (f *forest) shutDown(stopLeader func()) {
+	stopLeader()
+	for _, h := range f.hosts {
+		h.down()
+	}
+	time.Sleep(time.Minute)
+}
+
+// count records n messages between hosts.
 func (f *forest) count(n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -237,6 +276,8 @@ type simStream struct {
 	served chan error
 }
 
+// open sends an order to a host, and serves it there with the host's faults. from ends when the sender
+// dies.
 func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.CarryOrder) (relay.Stream, error) {
 	f.count(1)
 	if err := order.Validate(); err != nil {
@@ -247,39 +288,48 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 		return nil, fmt.Errorf("no host %s", to)
 	}
 	h := f.hosts[n]
+	relays := len(order.Items) > 1
+
 	if !pauseFor(ctx, 2*simLatency) || h.ctx.Err() != nil { // the handshake
 		<-ctx.Done() // a dead host never answers
 		return nil, ctx.Err()
 	}
-	if refuses := h.currentFaults().refuses; len(order.Items) > 1 && refuses != nil {
+	if refuses := h.currentFaults().refuses; relays && refuses != nil {
 		return nil, refuses
 	}
-	h.step("opened", len(order.Items) > 1)
+	h.step("opened", relays)
+
 	s := &simStream{f: f, up: make(chan *rpc.CarryUp, 1024), down: make(chan *rpc.CarryDown, 1024), served: make(chan error, 1)}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	work, lost := context.WithCancel(s.ctx) // the serving host's context
 	h.mu.Lock()
 	h.streams = append(h.streams, s.cancel)
 	h.mu.Unlock()
+
+	// The stream breaks when either host dies, except that a black hole hides the death of h.
 	context.AfterFunc(from, s.cancel)
 	context.AfterFunc(h.ctx, func() {
-		if lost(); !f.blackhole {
+		lost()
+		if !f.blackhole {
 			s.cancel()
 		}
 	})
+
 	send := func(up *rpc.CarryUp) error {
 		if !pauseFor(work, simLatency) {
 			return io.ErrClosedPipe
 		}
 		ups := []*rpc.CarryUp{up}
-		if evil := h.currentFaults().evil; evil.up != nil && (len(order.Items) > 1 || evil.leaf) {
+		if evil := h.currentFaults().evil; evil.up != nil && (relays || evil.leaf) {
 			ups = evil.up(up)
 		}
+
 		for _, up := range ups {
 			up = &rpc.CarryUp{Accepted: up.Accepted, Heard: up.Heard, Said: slices.Clone(up.Said)} // copy, as serialization would
 			if err := up.Validate(); err != nil {
 				return err
 			}
+
 			if len(up.Said) == 0 && up.Accepted == 0 {
 				f.mu.Lock()
 				f.beats++
@@ -287,8 +337,9 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			}
 			if len(up.Said) > 0 {
 				f.count(1)
-				h.step("report", len(order.Items) > 1)
+				h.step("report", relays)
 			}
+
 			select {
 			case s.up <- up:
 			case <-work.Done():
@@ -297,11 +348,12 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 		}
 		return nil
 	}
+
 	recv := func() (*rpc.CarryDown, error) {
 		for {
 			select {
 			case m := <-s.down:
-				h.step("told", len(order.Items) > 1)
+				h.step("told", relays)
 				if evil := h.currentFaults().evil; evil.drops == nil || !evil.drops(m) {
 					return m, nil
 				}
@@ -310,13 +362,16 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 			}
 		}
 	}
+
 	go func() {
 		defer func() {
-			if lost(); h.ctx.Err() == nil || !f.blackhole {
+			lost()
+			if h.ctx.Err() == nil || !f.blackhole {
 				s.cancel()
 			}
 		}()
-		if evil := h.currentFaults().evil; evil.serve != nil && len(order.Items) > 1 && evil.serve(order, send, work.Done()) {
+
+		if evil := h.currentFaults().evil; evil.serve != nil && relays && evil.serve(order, send, work.Done()) {
 			return
 		}
 		s.served <- h.relay.Serve(work, identity.Peer{Node: "parent"}, order, recv, send)
@@ -324,6 +379,7 @@ func (f *forest) open(ctx, from context.Context, to fleet.NodeID, order *rpc.Car
 	return s, nil
 }
 
+// pauseFor sleeps, and returns false if ctx ends first.
 func pauseFor(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -376,25 +432,29 @@ func (h *simHost) step(name string, relays bool) {
 	}
 }
 
+// deliver verifies a ticket, and starts or stages its command unless the host already has it.
 func (h *simHost) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 	if h.ctx.Err() != nil {
-		return nil, errors.New("nobody there")
+		return nil, errNoHost
 	}
 	h.f.cpu.work(ctx)
 	if !pauseFor(ctx, simLatency+h.currentFaults().slow) { // disk latency
 		return nil, ctx.Err()
 	}
+
 	signed, err := ticket.ParseSigned(req.Ticket)
 	var t *ticket.Ticket
 	if err == nil {
 		t, err = signed.Verify(h.f.store().Trust())
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return &rpc.DeliverResponse{State: rpc.DeliverRefused, Reason: err.Error()}, nil
-	case !ticket.VerifyPath(t.Root, t.Targets, req.Index, h.id, req.Path) || fleet.Sum(req.Document) != t.Document || time.Now().UnixNano() > t.NotAfter:
+	}
+	named := ticket.VerifyPath(t.Root, t.Targets, req.Index, h.id, req.Path)
+	if !named || fleet.Sum(req.Document) != t.Document || time.Now().UnixNano() > t.NotAfter {
 		return &rpc.DeliverResponse{State: rpc.DeliverRefused, Reason: "not for this host, or not for now"}, nil
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -408,6 +468,7 @@ func (h *simHost) deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.De
 	case h.accepted[t.Command]:
 		return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 	}
+
 	if t.Staged() {
 		h.staged[t.Command] = t
 		return &rpc.DeliverResponse{State: rpc.DeliverStaged}, nil
@@ -435,14 +496,17 @@ func (h *simHost) release(req *rpc.ReleaseRequest) *rpc.DeliverResponse {
 	if err != nil {
 		return &rpc.DeliverResponse{State: rpc.DeliverRefused, Reason: err.Error()}
 	}
+
 	index, _ := state.TargetIndex(h.f.store().Command(signed.Command), h.id)
 	if row := h.f.store().Invocation(signed.Command, index); !signed.Covers(index) || row.Released != signed.Released {
 		h.f.t.Errorf("host %d is released at %d, its row says %d", h.n, signed.Released, row.Released)
 	}
+
 	if time.Now().Before(h.currentFaults().busy) {
 		time.Sleep(time.Second) // it waits a moment for a worker
 		return &rpc.DeliverResponse{State: rpc.DeliverStaged}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch t := h.staged[signed.Command]; {
@@ -460,6 +524,7 @@ func (h *simHost) release(req *rpc.ReleaseRequest) *rpc.DeliverResponse {
 // run runs a command, and reports its result until it is acknowledged.
 func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 	ended := cmp.Or(h.currentFaults().ends, fleet.Success)
+
 	h.f.mu.Lock()
 	h.f.running++
 	h.f.peak = max(h.f.peak, h.f.running)
@@ -470,15 +535,19 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 	h.f.mu.Lock()
 	h.f.running--
 	h.f.mu.Unlock()
+
 	if h.ctx.Err() != nil {
 		return
 	}
 	c := h.f.store().Command(t.Command)
 	result := h.f.result(c, h.n, func(r *ticket.Result) {
-		if r.State = ended; h.f.detail != nil {
+		r.State = ended
+		if h.f.detail != nil {
 			r.Detail, r.DetailSize = fleet.Sum(h.f.detail), uint32(len(h.f.detail))
 		}
 	})
+
+	// The result goes up the tree if a relay is waiting for it.
 	h.mu.Lock()
 	h.results[t.Command] = result
 	wait := time.Duration(0)
@@ -489,6 +558,8 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 		}
 	}
 	h.mu.Unlock()
+
+	// Without an acknowledgement, the host reports it to the leader itself.
 	for pauseFor(h.ctx, wait) {
 		h.mu.Lock()
 		done := h.acked[t.Command]
@@ -496,6 +567,7 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 		if done {
 			return
 		}
+
 		h.f.count(2)
 		h.f.mu.Lock()
 		h.f.reported++
@@ -511,6 +583,7 @@ func (h *simHost) run(running context.Context, t *ticket.Ticket) {
 	}
 }
 
+// cancel stops a running command, or records that the command must never start.
 func (h *simHost) cancel(req *rpc.CancelRequest) *rpc.DeliverResponse {
 	signed, err := ticket.ParseSignedCancel(req.Cancel)
 	if err == nil {
@@ -519,6 +592,7 @@ func (h *simHost) cancel(req *rpc.CancelRequest) *rpc.DeliverResponse {
 	if err != nil || !ticket.VerifyPath(signed.Root, signed.Targets, req.Index, h.id, req.Path) || !signed.Covers(req.Index) {
 		return &rpc.DeliverResponse{State: rpc.DeliverRefused, Reason: "not for this host"}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -528,6 +602,7 @@ func (h *simHost) cancel(req *rpc.CancelRequest) *rpc.DeliverResponse {
 		h.stop[signed.Command]()
 		return &rpc.DeliverResponse{State: rpc.DeliverAccepted}
 	}
+
 	delete(h.staged, signed.Command)
 	h.accepted[signed.Command] = true
 	c := h.f.store().Command(signed.Command)
@@ -538,6 +613,7 @@ func (h *simHost) cancel(req *rpc.CancelRequest) *rpc.DeliverResponse {
 	return &rpc.DeliverResponse{State: rpc.DeliverDone, Result: h.results[signed.Command]}
 }
 
+// A simJob connects a host's relay to one command on that host.
 type simJob struct {
 	h       *simHost
 	command fleet.CommandID
@@ -547,12 +623,15 @@ type simJob struct {
 func (j *simJob) Deliver(ctx context.Context, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 	return j.h.deliver(ctx, req)
 }
+
 func (j *simJob) Result() <-chan runcmd.Answer { return j.result }
+
 func (j *simJob) Acknowledged(ticket.ResultID, uint64) {
 	j.h.mu.Lock()
 	defer j.h.mu.Unlock()
 	j.h.acked[j.command] = true
 }
+
 func (j *simJob) Close() {
 	j.h.mu.Lock()
 	defer j.h.mu.Unlock()
@@ -586,6 +665,7 @@ func (f *forest) finish(c *fleet.Command, want fleet.InvocationState) time.Durat
 		took = time.Since(time.Unix(0, c.Created))
 		return true
 	})
+
 	for _, h := range f.hosts {
 		index, _ := state.TargetIndex(c, h.id)
 		if got := f.store().Invocation(c.ID, index).State; h.ctx.Err() == nil && got != want {
@@ -593,7 +673,7 @@ func (f *forest) finish(c *fleet.Command, want fleet.InvocationState) time.Durat
 		}
 		h.mu.Lock()
 		if n := h.runs[c.ID]; n > 1 {
-			f.t.Errorf("host %d ran %d times", h.n, n)
+			f.t.Errorf("host %d ran %d times, want once", h.n, n)
 		}
 		h.mu.Unlock()
 	}
@@ -607,12 +687,34 @@ func (f *forest) sent() (messages, direct int) {
 	return f.messages, f.direct
 }
 
+// blamed logs and returns the relays that the leader blames.
 func (f *forest) blamed() (relays []fleet.NodeID) {
 	for _, b := range f.d.Blamed() {
 		f.t.Logf("%s: %s; reassigned %d, invalid %d, duplicates %d", b.Relay, b.Reason, b.Reassigned, b.Invalid, b.Duplicates)
 		relays = append(relays, b.Relay)
 	}
 	return relays
+}
+
+// wantBlamed checks that the leader blames exactly these relays.
+func (f *forest) wantBlamed(want ...fleet.NodeID) {
+	f.t.Helper()
+	if got := f.blamed(); !slices.Equal(got, want) {
+		f.t.Errorf("blamed %v, want %v", got, want)
+	}
+}
+
+func (f *forest) wantNoBlame() {
+	f.t.Helper()
+	f.wantBlamed()
+}
+
+// wantWithin checks how long a command took.
+func wantWithin(t *testing.T, took, limit time.Duration) {
+	t.Helper()
+	if took > limit {
+		t.Errorf("the command took %s, want at most %s", took, limit)
+	}
 }
 
 // simulateForest runs a test on a forest in simulated time, and shuts it down.
@@ -622,11 +724,7 @@ func simulateForest(t *testing.T, name string, n int, test func(t *testing.T, f 
 			f := newForest(t, n)
 			stop := f.lead()
 			test(t, f)
-			stop()
-			for _, h := range f.hosts {
-				h.down()
-			}
-			time.Sleep(time.Minute)
+			f.shutDown(stop)
 		})
 	})
 }
@@ -641,20 +739,21 @@ func TestTree(t *testing.T) {
 			c := f.send(1)
 			took := f.finish(c, fleet.Success)
 			time.Sleep(10 * time.Second)
+
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			t.Logf("%d hosts: %s, %d messages", n, took, f.messages)
+
 			// Each host costs an order, a report and an acknowledgement. A relay reports two or three
 			// times, starting with itself.
 			if most := 3*n + 4*len(f.heads(c)); f.messages > most {
 				t.Errorf("%d messages for %d hosts, want %d at most", f.messages, n, most)
 			}
 			if f.direct != 0 {
-				t.Errorf("%d deliveries by the leader itself", f.direct)
+				t.Errorf("got %d deliveries by the leader itself, want 0", f.direct)
 			}
-			if took > time.Second {
-				t.Errorf("it took %s", took)
-			}
+			wantWithin(t, took, time.Second)
+
 			for _, h := range f.hosts {
 				h.mu.Lock()
 				if !h.acked[c.ID] {
@@ -662,9 +761,7 @@ func TestTree(t *testing.T) {
 				}
 				h.mu.Unlock()
 			}
-			if b := f.blamed(); len(b) > 0 {
-				t.Errorf("blamed %v", b)
-			}
+			f.wantNoBlame()
 		})
 	}
 }
@@ -673,15 +770,16 @@ func TestTree(t *testing.T) {
 func TestTreeOfLongCommands(t *testing.T) {
 	simulateForest(t, "", 100, func(t *testing.T, f *forest) {
 		f.takes = 30 * time.Second
+
 		c := f.send(1)
 		time.Sleep(2 * time.Second)
-		if got := f.states(c); got[fleet.InProgress] != 100 {
-			t.Errorf("states %v", got)
-		}
+		f.wantCount(c, fleet.InProgress, 100)
+
 		f.finish(c, fleet.Success)
-		if _, direct := f.sent(); direct != 0 || len(f.blamed()) > 0 {
-			t.Errorf("%d deliveries by the leader itself", direct)
+		if _, direct := f.sent(); direct != 0 {
+			t.Errorf("got %d deliveries by the leader itself, want 0", direct)
 		}
+		f.wantNoBlame()
 	})
 }
 
@@ -693,6 +791,7 @@ func TestSmallCommandsGoDirectly(t *testing.T) {
 			t.Errorf("%d deliveries by the leader itself, want %d", direct, MaxDirect)
 		}
 	})
+
 	simulateForest(t, "unfit", 100, func(t *testing.T, f *forest) {
 		f.d.cfg.Tree.Fit = func() func(fleet.NodeID) bool {
 			return func(id fleet.NodeID) bool { return f.world.hosts[id]%10 != 0 }
@@ -715,14 +814,14 @@ func TestRelayDies(t *testing.T) {
 				dies.down()
 			}
 			dies.setFaults(faults{diesAt: step})
+
 			took := f.finish(c, fleet.Success)
 			t.Logf("%s", took)
+
 			if dies.ctx.Err() == nil {
-				t.Error("it did not die")
+				t.Errorf("the relay is alive, want it to die at the step %q", step)
 			}
-			if took > 10*time.Second {
-				t.Errorf("it took %s", took)
-			}
+			wantWithin(t, took, 10*time.Second)
 			if step == "before" || step == "opened" {
 				if b := f.blamed(); !slices.Contains(b, dies.id) {
 					t.Errorf("blamed %v, want %s", b, dies.id)
@@ -745,20 +844,21 @@ func thirdDies(t *testing.T, blackhole bool) {
 	simulateForest(t, "", n, func(t *testing.T, f *forest) {
 		f.blackhole = blackhole
 		c := f.send(1)
+
 		time.Sleep(25 * time.Millisecond) // the first orders are on their way
 		for i, h := range f.hosts {
 			if i%10 < 3 {
 				h.down()
 			}
 		}
+
 		took := f.finish(c, fleet.Success)
 		f.mu.Lock()
 		t.Logf("%d hosts, %d dead: %s, %d messages, %d direct deliveries", n, 3*n/10, took, f.messages, f.direct)
 		messages := f.messages
 		f.mu.Unlock()
-		if took > 30*time.Second {
-			t.Errorf("the live hosts finished after %s", took)
-		}
+
+		wantWithin(t, took, 30*time.Second)
 		// Three messages per host. Relays report twice, starting with themselves.
 		if most := 3*n + 2*len(f.heads(c)); messages > most {
 			t.Errorf("%d messages for %d hosts, want %d at most", messages, n, most)
@@ -772,12 +872,11 @@ func TestBusyRelay(t *testing.T) {
 		c := f.send(1)
 		busy := f.heads(c)[0]
 		busy.setFaults(faults{refuses: fleet.Errorf(fleet.Throttled, "this host is already relaying 64 commands")})
-		if took := f.finish(c, fleet.Success); took > 2*time.Second {
-			t.Errorf("it took %s", took)
-		}
-		if b := f.blamed(); len(b) > 0 {
-			t.Errorf("blamed %v", b)
-		}
+
+		took := f.finish(c, fleet.Success)
+
+		wantWithin(t, took, 2*time.Second)
+		f.wantNoBlame()
 	})
 }
 
@@ -788,16 +887,16 @@ func TestTreeCancel(t *testing.T) {
 		c := f.send(1)
 		time.Sleep(2 * time.Second)
 		before, _ := f.sent()
+
 		f.world.cancel(c)
 		took := f.finish(c, fleet.Cancelled)
 		t.Logf("%s", took)
-		if took > 4*time.Second {
-			t.Errorf("cancelled 2s after it began, ended after %s", took)
-		}
+
+		wantWithin(t, took, 4*time.Second) // including the 2 s before the cancel
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if n := f.messages - before; n > 3*150 {
-			t.Errorf("%d messages for 150 hosts", n)
+			t.Errorf("got %d messages for 150 hosts, want at most 3 for each", n)
 		}
 	})
 }
@@ -810,6 +909,7 @@ func TestEvilRelays(t *testing.T) {
 		b[len(b)/2] ^= 1
 		return b
 	}
+	// changed returns a relay's behavior of editing everything that it reports.
 	changed := func(change func(*rpc.CarrySaid)) func(up *rpc.CarryUp) []*rpc.CarryUp {
 		return func(up *rpc.CarryUp) []*rpc.CarryUp {
 			lie := *up
@@ -820,11 +920,16 @@ func TestEvilRelays(t *testing.T) {
 			return []*rpc.CarryUp{&lie}
 		}
 	}
+	receipt := func(signer int, item rpc.CarryItem) rpc.CarrySaid {
+		r := ticket.Receipt{Fleet: fleetID, Command: planCommand(1), Attempt: 1, Index: item.Index}
+		return rpc.CarrySaid{Index: item.Index, State: rpc.DeliverAccepted, Receipt: ticket.SignReceipt(key('A', signer), r)}
+	}
+
 	for _, tc := range []struct {
 		name  string
 		evil  func(f *forest) *evil
-		takes time.Duration
-		limit time.Duration
+		takes time.Duration // run time on a host, or 0 for the default
+		limit time.Duration // until the command has succeeded everywhere
 	}{
 		{"swallows all", func(*forest) *evil {
 			return &evil{serve: func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool {
@@ -859,8 +964,7 @@ func TestEvilRelays(t *testing.T) {
 			return &evil{serve: func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool {
 				up := &rpc.CarryUp{Accepted: uint32(len(order.Items))}
 				for _, item := range order.Items {
-					up.Said = append(up.Said, rpc.CarrySaid{Index: item.Index, State: rpc.DeliverAccepted,
-						Receipt: ticket.SignReceipt(key('A', 999), ticket.Receipt{Fleet: fleetID, Command: planCommand(1), Attempt: 1, Index: item.Index})})
+					up.Said = append(up.Said, receipt(999, item))
 				}
 				_ = send(up)
 				<-done
@@ -898,8 +1002,7 @@ func TestEvilRelays(t *testing.T) {
 					_, _ = f.hosts[n].deliver(f.t.Context(), &rpc.DeliverRequest{
 						Ticket: order.Ticket, Index: item.Index, Path: item.Path, Document: order.Document, Parameters: order.Parameters,
 					})
-					_ = send(&rpc.CarryUp{Said: []rpc.CarrySaid{{Index: item.Index, State: rpc.DeliverAccepted,
-						Receipt: ticket.SignReceipt(key('A', n), ticket.Receipt{Fleet: fleetID, Command: planCommand(1), Attempt: 1, Index: item.Index})}}})
+					_ = send(&rpc.CarryUp{Said: []rpc.CarrySaid{receipt(n, item)}})
 				}
 				<-done
 				return true
@@ -907,14 +1010,15 @@ func TestEvilRelays(t *testing.T) {
 		}, 0, 3*relay.ProgressTimeout(time.Second) + time.Second},
 		{"talks without end", func(f *forest) *evil {
 			return &evil{serve: func(order *rpc.CarryOrder, send func(*rpc.CarryUp) error, done <-chan struct{}) bool {
-				words := 0
-				for reports := slices.Repeat([]rpc.CarrySaid{{Index: order.Items[1].Index, State: rpc.DeliverAccepted, Receipt: make([]byte, 100)}}, rpc.MaxCarrySaid); ; words += len(reports) {
-					if err := send(&rpc.CarryUp{Said: reports}); err != nil {
-						break
-					}
+				invalid := rpc.CarrySaid{Index: order.Items[1].Index, State: rpc.DeliverAccepted, Receipt: make([]byte, 100)}
+				reports := slices.Repeat([]rpc.CarrySaid{invalid}, rpc.MaxCarrySaid)
+				sent := 0
+				for send(&rpc.CarryUp{Said: reports}) == nil {
+					sent += len(reports)
 				}
-				if words > 20*rpc.MaxCarrySaid {
-					f.t.Errorf("%d invalid reports were processed", words)
+
+				if most := 20 * rpc.MaxCarrySaid; sent > most {
+					f.t.Errorf("%d invalid reports were processed, want at most %d", sent, most)
 				}
 				return true
 			}}
@@ -930,15 +1034,14 @@ func TestEvilRelays(t *testing.T) {
 			c := f.send(1)
 			bad := f.heads(c)[0]
 			bad.setFaults(faults{evil: tc.evil(f)})
+
 			took := f.finish(c, fleet.Success)
 			time.Sleep(5 * time.Second) // reports that come late
 			t.Logf("%s", took)
-			if took > tc.limit {
-				t.Errorf("it took %s, want %s at most", took, tc.limit)
-			}
-			if b := f.blamed(); !slices.Equal(b, []fleet.NodeID{bad.id}) {
-				t.Errorf("blamed %v, want %s alone", b, bad.id)
-			}
+
+			wantWithin(t, took, tc.limit)
+			f.wantBlamed(bad.id)
+
 			// The next command succeeds too.
 			next := f.send(2)
 			f.finish(next, fleet.Success)
@@ -953,19 +1056,17 @@ func TestEvilOrders(t *testing.T) {
 		c := f.send(1)
 		f.finish(c, fleet.Success)
 		signed, err := f.collect(t.Context(), c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		item := func(n int) rpc.CarryItem {
-			index, _ := state.TargetIndex(c, f.hosts[n].id)
-			return rpc.CarryItem{Node: f.hosts[n].id, Index: index, Path: ticket.Path(c.Targets, int(index))}
-		}
+		testcheck.NoError(t, err)
+
+		item := func(n int) rpc.CarryItem { return f.item(c, n) }
 		stranger := rpc.CarryItem{Node: f.hosts[9].id, Index: item(8).Index, Path: item(8).Path}
 		forged := &ticket.Signed{Ticket: signed.Ticket, Signatures: []ticket.Signature{ticket.Sign(key('Q', 7), signed.Ticket)}}
+
 		old := *c
 		old.NotAfter = time.Now().Add(-time.Second).UnixNano()
 		oldBytes := ticket.ForCommand(&old, fleetID, 0).Bytes()
 		late := &ticket.Signed{Ticket: oldBytes, Signatures: []ticket.Signature{ticket.Sign(key('Q', 0), oldBytes)}}
+
 		for _, tc := range []struct {
 			name   string
 			signed *ticket.Signed
@@ -979,16 +1080,24 @@ func TestEvilOrders(t *testing.T) {
 			{"a host twice", signed, document, []rpc.CarryItem{item(1), item(2), item(2)}},
 			{"for another host", signed, document, []rpc.CarryItem{item(2), item(1)}},
 		} {
-			order := &rpc.CarryOrder{Ticket: tc.signed.Encode(), Document: []byte(tc.doc), Parameters: c.Parameters, Items: relay.Flat(tc.items)}
+			order := &rpc.CarryOrder{
+				Ticket: tc.signed.Encode(), Document: []byte(tc.doc), Parameters: c.Parameters, Items: relay.Flat(tc.items),
+			}
+
 			before, _ := f.sent()
+
 			err := f.hosts[1].relay.Serve(t.Context(), identity.Peer{Node: "thief"}, order,
 				func() (*rpc.CarryDown, error) { return nil, io.EOF },
-				func(*rpc.CarryUp) error { t.Errorf("%s: accepted", tc.name); return nil })
+				func(*rpc.CarryUp) error {
+					t.Errorf("%s: the host sent a report, want none", tc.name)
+					return nil
+				})
+
 			if fleet.KindOf(err) != fleet.Denied {
-				t.Errorf("%s: %v, want denied", tc.name, err)
+				t.Errorf("%s: got %v, want denied", tc.name, err)
 			}
 			if sent, _ := f.sent(); sent != before {
-				t.Errorf("%s: %d messages were sent", tc.name, sent-before)
+				t.Errorf("%s: %d messages were sent, want 0", tc.name, sent-before)
 			}
 		}
 	})
@@ -1005,30 +1114,25 @@ func TestRelayedDetailFitsReport(t *testing.T) {
 // hosts that are still pending. No host runs the command twice.
 func TestTreeLeaderChanges(t *testing.T) {
 	testcheck.Long(t)
-	for _, after := range []time.Duration{15 * time.Millisecond, 45 * time.Millisecond, 75 * time.Millisecond, 150 * time.Millisecond, time.Second} {
+	const ms = time.Millisecond
+	for _, after := range []time.Duration{15 * ms, 45 * ms, 75 * ms, 150 * ms, time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newForest(t, 100)
 				f.takes = 300 * time.Millisecond
 				stop := f.lead()
 				c := f.send(1)
+
 				time.Sleep(after)
 				stop()
 				time.Sleep(time.Second)
 				stop = f.lead()
 				took := f.finish(c, fleet.Success)
 				t.Logf("%s", took)
-				if took > 5*time.Second {
-					t.Errorf("it took %s", took)
-				}
-				if b := f.blamed(); len(b) > 0 {
-					t.Errorf("blamed %v", b)
-				}
-				stop()
-				for _, h := range f.hosts {
-					h.down()
-				}
-				time.Sleep(time.Minute)
+
+				wantWithin(t, took, 5*time.Second)
+				f.wantNoBlame()
+				f.shutDown(stop)
 			})
 		})
 	}

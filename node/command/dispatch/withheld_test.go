@@ -24,7 +24,7 @@ func (w *world) runFollowers(voters int, leads func() bool) {
 		cancel()
 		for range voters {
 			if err := <-done; err != nil {
-				w.t.Error(err)
+				w.t.Errorf("DeliverCancels: %v", err)
 			}
 		}
 	})
@@ -44,6 +44,8 @@ func TestWithheldCancel(t *testing.T) {
 	simulate(t, "", hosts, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
+
+		// Every tenth host misses its first cancel.
 		ended := map[int]time.Duration{}
 		start := w.now()
 		w.set(func() {
@@ -56,22 +58,25 @@ func TestWithheldCancel(t *testing.T) {
 				return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 			}
 		})
+
 		w.runFollowers(2, follows)
 		w.cancel(c)
 		time.Sleep(withheldAfter - time.Second)
 		if n := w.cancelsSent(); n != 0 {
-			t.Errorf("%d cancels were sent before withheldAfter", n)
+			t.Errorf("%d cancels were sent before withheldAfter, want 0", n)
 		}
+
 		time.Sleep(withheldAfter + 6*time.Second)
 		w.set(func() {
 			if len(ended) < hosts*9/10 {
-				t.Errorf("%d hosts of %d ended it in time", len(ended), hosts)
+				t.Errorf("%d hosts of %d ended it in time, want all that got the first cancel", len(ended), hosts)
 			}
 		})
+
 		time.Sleep(time.Hour)
 		w.set(func() {
 			if len(ended) != hosts {
-				t.Errorf("%d hosts of %d ended it", len(ended), hosts)
+				t.Errorf("%d hosts of %d ended it, want all", len(ended), hosts)
 			}
 			if most := 2*hosts + 2*hosts/10; len(w.cancels) > most {
 				t.Errorf("two voters sent %d cancels, want at most %d", len(w.cancels), most)
@@ -86,41 +91,51 @@ func TestNoWithheldCancel(t *testing.T) {
 		c := w.send(1)
 		w.runs(c)
 		w.runFollowers(2, follows)
+
 		w.cancel(c)
 		time.Sleep(5 * time.Second)
 		w.rows(c, fleet.Cancelled)
 		time.Sleep(time.Hour)
+
 		if n := w.cancelsSent(); n != 0 {
-			t.Errorf("%d cancels", n)
+			t.Errorf("the followers sent %d cancels, want 0", n)
 		}
 	})
+
 	simulate(t, "it leads", 20, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
 		w.runFollowers(1, func() bool { return true })
+
 		w.cancel(c)
 		time.Sleep(time.Hour)
 		if n := w.cancelsSent(); n != 0 {
-			t.Errorf("the leader sent %d fallback cancels", n)
+			t.Errorf("the leader sent %d fallback cancels, want 0", n)
 		}
 	})
+
 	simulate(t, "a host is off", 2, func(t *testing.T, w *world) {
 		c := w.send(1)
 		w.runs(c)
 		w.runFollowers(1, follows)
+
 		w.cancel(c, 1)
 		time.Sleep(time.Hour)
+
 		if n := len(w.cancelledAt(1)); n < 5 || n > 12 {
-			t.Errorf("asked %d times in an hour", n)
+			t.Errorf("the host got %d cancels in an hour, want 5 to 12", n)
 		}
 		if n := len(w.cancelledAt(0)); n != 0 {
-			t.Errorf("a host on which it was not cancelled was told %d times", n)
+			t.Errorf("a host on which it was not cancelled got %d cancels, want 0", n)
 		}
 	})
 }
 
 // runs commits InProgress for all targets of a command.
-func (w *world) runs(c *fleet.Command) { w.t.Helper(); w.rows(c, fleet.InProgress) }
+func (w *world) runs(c *fleet.Command) {
+	w.t.Helper()
+	w.rows(c, fleet.InProgress)
+}
 
 // rows commits state s for all targets.
 func (w *world) rows(c *fleet.Command, s fleet.InvocationState) {
