@@ -11,6 +11,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// The limit of each type of definition also counts the items of the same request, except removals.
 func TestOneRequestCannotExceedACountLimit(t *testing.T) {
 	for _, limit := range definition.Types {
 		if limit.Max == 0 {
@@ -20,11 +21,13 @@ func TestOneRequestCannotExceedACountLimit(t *testing.T) {
 		for i := range limit.Max + 1 {
 			items = append(items, entry.DefineItemV1{Name: fmt.Sprint("d", i)})
 		}
+
 		empty := state.New().View
 		testcheck.NoError(t, checkCount(empty, limit, items[1:]))
 		if err := checkCount(empty, limit, items); fleet.KindOf(err) != fleet.TooLarge {
-			t.Errorf("%d %s: %v", len(items), limit.Plural(), err)
+			t.Errorf("%d %s: got %v, want TooLarge", len(items), limit.Plural(), err)
 		}
+
 		items[0].Remove = true
 		testcheck.NoError(t, checkCount(empty, limit, items))
 	}

@@ -46,6 +46,7 @@ func TestSteps(t *testing.T) {
 			for _, r := range tc.next {
 				next.Voters = append(next.Voters, identity.TrustVoter{Node: fleet.NodeID(r)})
 			}
+
 			all, err := orderVoterChanges(now, next, reachable)
 			var got []string
 			for _, s := range all {
@@ -54,6 +55,7 @@ func TestSteps(t *testing.T) {
 			if strings.Join(got, " ") != tc.want || (err != nil) != tc.refused {
 				t.Errorf("got %v, %v; want %s, refused %v", got, err, tc.want, tc.refused)
 			}
+
 			// The steps must end with exactly the new voters.
 			for _, s := range all {
 				if s.add {
@@ -62,8 +64,9 @@ func TestSteps(t *testing.T) {
 					now = slices.DeleteFunc(now, func(id fleet.NodeID) bool { return id == s.node })
 				}
 			}
-			if len(now) != len(next.Voters) {
-				t.Errorf("final voters: %v", now)
+			slices.Sort(now)
+			if want := next.VoterIDs(); !slices.Equal(now, want) {
+				t.Errorf("the steps end with the voters %v, want %v", now, want)
 			}
 		})
 	}

@@ -10,9 +10,12 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// The files of a snapshot never change, snapshots and their labels share one namespace, and a snapshot
+// that is in use cannot be removed.
 func TestSnapshotChecks(t *testing.T) {
 	stored := `{"Manifest":"` + fleet.Sum(nil).String() + `","Created":"2026-12-01T09:00:00Z","Size":7,"MaxAgeDays":35,"Origin":"web1"}`
 	label := func(name string) string { return `{"Snapshot":"` + name + `"}` }
+
 	store := state.New()
 	txn, index := store.Write(), uint64(0)
 	define := func(typ, name, content string) { // empty content is a removal
@@ -25,6 +28,8 @@ func TestSnapshotChecks(t *testing.T) {
 		txn.PutDefineRequest(&state.DefineRequest{Index: index})
 		txn.PutDefinition(&fleet.Definition{Type: typ, Name: name, Versions: []fleet.DefinitionVersion{version}})
 	}
+
+	// The label prod points to dec, and a host uses nov. The snapshot sep and the label former were removed.
 	for name, content := range map[string]string{"dec": stored, "nov": stored, "oct": stored, "sep": ""} {
 		define(fleet.SnapshotType, name, content)
 	}

@@ -29,9 +29,11 @@ func TestCommandStatus(t *testing.T) {
 		{"errors past it", "1", "1", counts{fleet.Success: 1, fleet.Failed: 2, fleet.Terminated: 4}, "Failed", "Failed"},
 		{"the first error of none", "50", "0", counts{fleet.Success: 9, fleet.Failed: 1}, "Failed", "Failed"},
 		{"of both kinds", "1", "1", counts{fleet.Failed: 1, fleet.ExecutionTimedOut: 1, fleet.Terminated: 2}, "Failed", "Failed"},
-		{"too many were too slow", "1", "0", counts{fleet.Success: 1, fleet.ExecutionTimedOut: 1, fleet.Terminated: 1}, "TimedOut", "ExecutionTimedOut"},
+		{"too many were too slow", "1", "0",
+			counts{fleet.Success: 1, fleet.ExecutionTimedOut: 1, fleet.Terminated: 1}, "TimedOut", "ExecutionTimedOut"},
 		{"too many were not reached", "50", "0", counts{fleet.Success: 5, fleet.DeliveryTimedOut: 1}, "TimedOut", "DeliveryTimedOut"},
-		{"one was not reached, and there is no limit", unlimited, unlimited, counts{fleet.Success: 5, fleet.DeliveryTimedOut: 1}, "Failed", "Incomplete"},
+		{"one was not reached, and there is no limit", unlimited, unlimited,
+			counts{fleet.Success: 5, fleet.DeliveryTimedOut: 1}, "Failed", "Incomplete"},
 		{"none was reached", unlimited, unlimited, counts{fleet.DeliveryTimedOut: 3}, "TimedOut", "DeliveryTimedOut"},
 		{"all failed", unlimited, unlimited, counts{fleet.Failed: 2, fleet.Interrupted: 1}, "Failed", "Failed"},
 		{"cut short", unlimited, "0", counts{fleet.Success: 1, fleet.Cancelled: 2}, "Cancelled", "Cancelled"},
@@ -44,6 +46,7 @@ func TestCommandStatus(t *testing.T) {
 				cmd.Ended = 0
 			}
 		}
+
 		if status, details := cmd.Status(); status != c.status || details != c.details {
 			t.Errorf("%s: %s/%s, want %s/%s", c.name, status, details, c.status, c.details)
 		}
