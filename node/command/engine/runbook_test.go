@@ -77,7 +77,8 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"a branch on a host's output": func(w *world) {
 			w.runbook("ada", shell("ask", "a", "cat state"),
-				"{name: pick, action: 'aws:branch', inputs: {Choices: [{NextStep: fix, Variable: '{{ ask.Output }}', StringEquals: bad}], Default: fine}}",
+				"{name: pick, action: 'aws:branch', inputs: {"+
+					"Choices: [{NextStep: fix, Variable: '{{ ask.Output }}', StringEquals: bad}], Default: fine}}",
 				shell("fine", "b", "true", "isEnd: true"), shell("fix", "c", `echo "{{ ask.Output }}"`))
 
 			w.output = "bad\n"
@@ -162,8 +163,9 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.want("Cancelled: slow[a] Cancelled")
 		},
 		"a loop that reaches its limit says so": func(w *world) {
-			w.runbook("ada", "variables: {x: {type: String, default: a}}", "{name: poll, action: 'aws:loop', inputs: {MaxIterations: 1, "+
-				"LoopCondition: {Variable: '{{ variable:x }}', StringEquals: a}, Steps: ["+shell("one", "a", "true")+"]}}")
+			w.runbook("ada", "variables: {x: {type: String, default: a}}",
+				"{name: poll, action: 'aws:loop', inputs: {MaxIterations: 1, "+
+					"LoopCondition: {Variable: '{{ variable:x }}', StringEquals: a}, Steps: ["+shell("one", "a", "true")+"]}}")
 
 			w.succeed()
 			if step := w.execution().Steps[0]; step.Status != fleet.ExecutionSuccess || !strings.Contains(step.Reason, "stopped at MaxIterations 1") {
@@ -204,7 +206,8 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 		},
 		"a cycle reaches the limit": func(w *world) {
 			w.runbook("ada", "variables: {x: {type: String, default: a}}",
-				"{name: again, action: 'aws:branch', inputs: {Choices: [{NextStep: set, Variable: '{{ variable:x }}', StringEquals: a}]}, isEnd: true}",
+				"{name: again, action: 'aws:branch', inputs: {"+
+					"Choices: [{NextStep: set, Variable: '{{ variable:x }}', StringEquals: a}]}, isEnd: true}",
 				"{name: set, action: 'aws:updateVariable', inputs: {Name: 'variable:x', Value: a}, nextStep: again}")
 
 			if e := w.execution(); e.Status != fleet.ExecutionFailed || len(e.Steps) != runbook.MaxStepRuns {

@@ -82,7 +82,8 @@ func TestSubjectIsWhatRuns(t *testing.T) {
 			w.operator("fay")
 			w.define("ada", "Document", "deploy", scriptDocument("true"))
 			w.define("ada", fleet.RunbookType, "r", book("parameters: {Doc: {type: String}}", variable, approve("eve, fay"),
-				"{name: use, action: 'aws:runCommand', inputs: {DocumentName: '{{ Doc }}', InstanceIds: [a], Parameters: {x: '{{ variable:x }}'}}}"))
+				"{name: use, action: 'aws:runCommand', inputs: {DocumentName: '{{ Doc }}', "+
+					"InstanceIds: [a], Parameters: {x: '{{ variable:x }}'}}}"))
 			w.signal("ada", w.startSignal("r", fleet.RunbookInput{Parameters: map[string][]string{"Doc": {"deploy"}}}))
 			w.tick(0)
 
@@ -115,7 +116,8 @@ func TestSubjectIsWhatRuns(t *testing.T) {
 		},
 		"a baseline": func(w *world) {
 			begin(w, approve("eve"), nap,
-				"{name: scan, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunPatchBaseline, InstanceIds: [a], Parameters: {Operation: Scan}}}")
+				"{name: scan, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunPatchBaseline, "+
+					"InstanceIds: [a], Parameters: {Operation: Scan}}}")
 			w.approve("eve")
 
 			w.define("ada", "Baseline", "all", `{"OperatingSystem":"DEBIAN","ApprovedPatches":["evil"]}`)
