@@ -98,8 +98,8 @@ func TestParametersCannotSpellSecretsOutsideRole(t *testing.T) {
 				Name: "report", SHA256: []string{fleet.Sum(content).String()}, Parameters: map[string][]string{"A": {}, "B": {}},
 				Includes: map[string]string{"inner": fleet.Sum([]byte(inner)).String()},
 			}
-			c, proof := withRule(fleet.AccessRule{Operations: []string{"SendCommand"}, Documents: []fleet.DocumentRule{pin}, Paths: []string{"/web"}},
-				func(txn *state.Txn) { putDefinition(txn, entry.DocumentType, pin.Name, content) })
+			rule := fleet.AccessRule{Operations: []string{"SendCommand"}, Documents: []fleet.DocumentRule{pin}, Paths: []string{"/web"}}
+			c, proof := withRule(rule, func(txn *state.Txn) { putDefinition(txn, entry.DocumentType, pin.Name, content) })
 
 			request := func(path string) *entry.SendCommandV1 {
 				return &entry.SendCommandV1{

@@ -1,27 +1,22 @@
 package statewriter
 
 // This file has a leader for tests: a Control with a real state machine and a real Raft log, whose
-// only voter it is. Use it inside synctest.Test, where sleeping advances fleet time.
+// only voter it is at first. Use it inside synctest.Test, where sleeping advances fleet time.
 
 import (
 	"bytes"
-	"context"
 	"encoding/base64"
 	"encoding/json"
-	"log/slog"
-	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
 
@@ -43,29 +38,28 @@ func idOf(host string) fleet.NodeID { return fleet.NodeIDOf(keyOf(host).Public()
 // A leader leads a fleet with the administrator ada, the voter ctl1, and the hosts web1 and web2,
 // which have the label team=web.
 type leader struct {
-	*Control
+	*member
 	t         *testing.T
+	network   *network
 	lastNonce byte
 }
 
 func newLeader(t *testing.T) *leader {
 	t.Helper()
-	root := keyOf("root")
-	fsm := raftfsm.New(fleet.IDOf(root.Public()))
-	logger := slog.New(slog.DiscardHandler)
+	return newLeaderAt(t, entry.MaxLevel)
+}
 
-	l := &leader{t: t, Control: New(Config{
-		Self:   idOf("ctl1"),
-		Quorum: openQuorum(t, fsm, logger),
-		FSM:    fsm,
-		Logger: logger,
-		Now:    time.Now,
-		Wall:   time.Now,
-		Clock:  func() error { return nil },
-		Level:  func() uint32 { return entry.MaxLevel },
-	})}
-	l.commitOwn(&entry.Genesis{Payload: genesis(t, root)})
-	l.commitOwn(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.MaxLevel})
+// newLeaderAt returns a leader that supports every feature level, in a fleet that is still at level.
+func newLeaderAt(t *testing.T, level uint32) *leader {
+	t.Helper()
+	l := &leader{t: t, network: newNetwork()}
+	l.member = l.network.start(t, "ctl1")
+	for !l.cfg.Quorum.Ready() {
+		time.Sleep(time.Second)
+	}
+
+	l.commitOwn(&entry.Genesis{Payload: genesis(t, keyOf("root"))})
+	l.commitOwn(&entry.Features{Stamp: time.Now().UnixNano(), Level: level})
 
 	l.edit(func(txn *state.Txn) {
 		for _, name := range []string{"web1", "web2"} {
@@ -75,31 +69,6 @@ func newLeader(t *testing.T) *leader {
 	l.mustSend(addLabel("ada", "web1", "team", "web"))
 	l.mustSend(addLabel("ada", "web2", "team", "web"))
 	return l
-}
-
-// openQuorum starts Raft in memory, and waits until it leads. It reaches no other host.
-func openQuorum(t *testing.T, fsm *raftfsm.FSM, logger *slog.Logger) *quorum.Quorum {
-	t.Helper()
-	listener, err := memnet.New(1).Host("10.0.0.1").Listen("tcp", 7790)
-	testcheck.NoError(t, err)
-
-	q, err := quorum.Open(quorum.Config{
-		Self:      idOf("ctl1"),
-		FSM:       fsm,
-		Listener:  listener,
-		Dial:      func(context.Context, fleet.NodeID) (net.Conn, error) { return nil, net.ErrClosed },
-		Memory:    true,
-		Bootstrap: true,
-		Fatal:     func(err error) { t.Errorf("the store failed: %v", err) },
-		Logger:    logger,
-	})
-	testcheck.NoError(t, err)
-	t.Cleanup(func() { testcheck.NoError(t, q.Close(context.Background())) })
-
-	for !q.Ready() {
-		time.Sleep(time.Second)
-	}
-	return q
 }
 
 func genesis(t *testing.T, root identity.PrivateKey) []byte {
@@ -250,9 +219,21 @@ func (s signed) asPart() fleet.ChangePart {
 }
 
 // send sends a request on its own.
-func (l *leader) send(s signed) error {
-	_, err := l.Mutate(l.t.Context(), s.operation, s.wireBody(), s.proof)
+func (l *leader) send(s signed) error { return l.sendTo(l.member, s) }
+
+// sendTo sends a request to any member of the quorum.
+func (l *leader) sendTo(m *member, s signed) error {
+	_, err := m.Mutate(l.t.Context(), s.operation, s.wireBody(), s.proof)
 	return err
+}
+
+// mustAnswer sends a request that has to succeed, and decodes its response into result.
+func (l *leader) mustAnswer(r request, result any) {
+	l.t.Helper()
+	s := l.sign(r)
+	response, err := l.Mutate(l.t.Context(), s.operation, s.wireBody(), s.proof)
+	testcheck.NoError(l.t, err)
+	testcheck.NoError(l.t, json.Unmarshal(response, result))
 }
 
 func (l *leader) mustSend(r request) {
@@ -267,4 +248,29 @@ func (l *leader) sendChange(parts ...signed) error {
 		change.Parts = append(change.Parts, s.asPart())
 	}
 	return l.send(l.sign(call(parts[0].by, ops.ApplyChange.Name, change)))
+}
+
+// wantNoEntry checks that an action adds nothing to the log, and returns its error.
+func (l *leader) wantNoEntry(action func() error) error {
+	l.t.Helper()
+	before := l.cfg.FSM.Applied()
+	err := action()
+	if after := l.cfg.FSM.Applied(); after != before {
+		l.t.Errorf("the log grew from entry %d to %d, want no new entry", before, after)
+	}
+	return err
+}
+
+// wantRejected checks that a request fails without a log entry.
+func (l *leader) wantRejected(r request, kind fleet.Kind, message string) {
+	l.t.Helper()
+	err := l.wantNoEntry(func() error { return l.send(l.sign(r)) })
+	testcheck.Error(l.t, err, kind, message)
+}
+
+// withLeader runs a subtest with a new leader, in simulated time.
+func withLeader(t *testing.T, name string, test func(t *testing.T, l *leader)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t, newLeader(t)) })
+	})
 }
