@@ -19,8 +19,7 @@ import (
 
 // accessWhoPast is "access who" for a past period.
 func accessWhoPast(env *cmdenv.Env, c *cli.Context, selector targets.Selector) error {
-	period, err := reviewPeriod(c, env.Now())
-	if err != nil {
+	if _, err := reviewPeriod(c, env.Now()); err != nil { // a usage error needs no connection
 		return err
 	}
 	api, end, err := env.ConnectWithin(c)
@@ -30,7 +29,8 @@ func accessWhoPast(env *cmdenv.Env, c *cli.Context, selector targets.Selector) e
 	defer end()
 
 	// An age counts from fleet time, which is known only now.
-	if period, err = reviewPeriod(c, env.FleetNow(api)); err != nil {
+	period, err := reviewPeriod(c, env.FleetNow(api))
+	if err != nil {
 		return err
 	}
 	req := fleet.ListPastAccessRequest{Period: period, Account: opt.Account.Get(c)}

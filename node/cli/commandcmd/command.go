@@ -138,8 +138,7 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 	if limit < 1 || limit > 10000 {
 		return cmdenv.Usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
-	filters, err := commandFilters(c, env.Now())
-	if err != nil {
+	if _, err := commandFilters(c, env.Now()); err != nil { // a usage error needs no connection
 		return err
 	}
 
@@ -150,7 +149,8 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 	defer api.Close()
 
 	// An age counts from fleet time, which is known only now.
-	if filters, err = commandFilters(c, env.FleetNow(api)); err != nil {
+	filters, err := commandFilters(c, env.FleetNow(api))
+	if err != nil {
 		return err
 	}
 

@@ -24,8 +24,7 @@ func auditExport(env *cmdenv.Env, c *cli.Context) error {
 				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
 		}
 	}
-	period, err := auditPeriod(c, env.Now())
-	if err != nil {
+	if _, err := auditPeriod(c, env.Now()); err != nil { // a usage error needs no connection
 		return err
 	}
 
@@ -36,7 +35,8 @@ func auditExport(env *cmdenv.Env, c *cli.Context) error {
 	defer end()
 
 	// An age counts from fleet time, which is known only now.
-	if period, err = auditPeriod(c, env.FleetNow(api)); err != nil {
+	period, err := auditPeriod(c, env.FleetNow(api))
+	if err != nil {
 		return err
 	}
 
