@@ -63,7 +63,7 @@ func (k *Store) handleRecord(ctx context.Context, peer identity.Peer, req *rpc.R
 	if err := k.acceptChunk(ctx, command, req); err != nil {
 		return nil, err
 	}
-	return SessionTerms(k.host.Store().Snapshot().View, command, k.host.Now().UnixNano())
+	return SessionTerms(k.host.Store().Snapshot().View, command, k.host.Stamp().UnixNano())
 }
 
 // answerPoll answers whether a session on a host may continue.
@@ -82,7 +82,7 @@ func (k *Store) answerPoll(ctx context.Context, host fleet.NodeID, session fleet
 	}
 
 	store := k.host.Store().Snapshot()
-	terms, err := SessionTerms(store.View, command, k.host.Now().UnixNano())
+	terms, err := SessionTerms(store.View, command, k.host.Stamp().UnixNano())
 	if !IsRevoked(err) && wasKilled(store, command) { // the host may have missed the Cancel
 		return nil, errKilled()
 	}
@@ -101,7 +101,7 @@ func (k *Store) answerHeld(ctx context.Context, host fleet.NodeID, req *rpc.Reco
 	if command := store.Command(req.Command); command != nil && wasKilled(store, command) {
 		return nil, errKilled()
 	}
-	return heldTerms(store.View, host, req.Held, k.host.Now().UnixNano())
+	return heldTerms(store.View, host, req.Held, k.host.Stamp().UnixNano())
 }
 
 // acceptChunk stores a chunk on this voter and on one other.

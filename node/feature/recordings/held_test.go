@@ -1,6 +1,7 @@
 package recordings
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"slices"
@@ -181,6 +182,55 @@ func TestGroupUseNamesOnlyTheOwner(t *testing.T) {
 		line := must(groupUseActivity(w.view(), w.host, use, w.now))
 		if line.Operator != want || line.Account() != "kim" || line.Detail["Groups"] != "sudo" {
 			t.Errorf("reported for %s: got %+v, want the operator %q as kim with sudo", signer.Name, line, want)
+		}
+	}
+}
+
+// skewedVoter is a voter of a loginWorld whose clock is a year behind fleet time.
+type skewedVoter struct {
+	Host
+	w *loginWorld
+}
+
+func (v skewedVoter) Store() *state.Store                        { return v.w.fsm.Store() }
+func (v skewedVoter) Read(context.Context) (*state.Store, error) { return v.Store(), nil }
+func (v skewedVoter) Stamp() time.Time                           { return v.w.now }
+func (v skewedVoter) Now() time.Time                             { return v.w.now.AddDate(-1, 0, 0) }
+
+// The clocks were a year ahead, and have been corrected. A login lasts for an hour of fleet time, and so
+// do the jobs and the sudo that it gave.
+func TestHeldAccessEndsByFleetTime(t *testing.T) {
+	w := newLoginWorld(t)
+	k := &Store{host: skewedVoter{w: w}}
+	request := &rpc.RecordRequest{Held: w.logIn("kim", "first")}
+
+	if terms := must(k.answerHeld(t.Context(), w.host, request)); terms.Left != time.Hour {
+		t.Errorf("after the login: got %s left, want an hour", terms.Left)
+	}
+
+	w.now = w.now.Add(time.Hour)
+	if _, err := k.answerHeld(t.Context(), w.host, request); !IsExpired(err) {
+		t.Errorf("an hour later: got %v, want an expiry", err)
+	}
+}
+
+// A person logs in while fleet time is a year ahead, and fleet time is then reset. Their jobs end at once,
+// and cannot continue when the clocks reach the hour of the login again.
+func TestHeldAccessEndsAtATimeReset(t *testing.T) {
+	w := newLoginWorld(t)
+	w.apply(&entry.Features{Stamp: w.stamp(), Level: entry.TrustLevel})
+	trueTime := w.now.Add(time.Minute)
+	w.now = w.now.AddDate(1, 0, 0)
+	held := w.logIn("kim", "first")
+	loggedIn := w.now
+
+	reset, _, err := w.fsm.PlanTimeReset(w.view().Trust().Epoch+1, trueTime, 0)
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, w.fsm.ResetTime(must(reset.Sign(t.Context(), rootKey))))
+
+	for _, w.now = range []time.Time{trueTime, loggedIn.Add(time.Minute)} {
+		if _, err := w.terms(held); !IsExpired(err) && !IsRevoked(err) {
+			t.Errorf("at %s: got %v, want the access to have ended", w.now, err)
 		}
 	}
 }

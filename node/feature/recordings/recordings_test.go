@@ -134,6 +134,7 @@ func (v voter) File(name string) string   { return filepath.Join(v.dir, name) }
 func (v voter) Disk() *disk.Budget        { return v.budget }
 func (v voter) Store() *state.Store       { return v.store }
 func (voter) OtherVoters() []fleet.NodeID { return nil }
+func (voter) Stamp() time.Time            { return time.Now() }
 func (voter) Now() time.Time              { return time.Now() }
 
 // Recordings can use half of the disk budget, and are counted again after a restart.

@@ -40,6 +40,7 @@ type Host interface {
 	Disk() *disk.Budget
 	Log(component string) *slog.Logger
 	Now() time.Time
+	Stamp() time.Time // fleet time, by which access ends
 	Notes() *audit.Notes
 }
 
