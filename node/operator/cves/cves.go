@@ -152,6 +152,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		Now:      im.Now(),
 		Progress: im.Progress,
 		Keep:     func(release advisory.Release) bool { return all[release] != nil },
+		Later:    slices.Sorted(maps.Keys(all)),
 	}
 	defer reducer.Close()
 	reduced, err := reducer.Read(ctx, sources)

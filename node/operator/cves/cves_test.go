@@ -68,6 +68,7 @@ func reduce(t *testing.T, files ...string) (summary, content string, _ error) {
 		testcheck.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(files[1]), 0o600)))
 	}
 	r := &Reducer{Now: time.Date(2026, 1, 10, 0, 0, 0, 0, time.UTC), Keep: func(r advisory.Release) bool { return r != "debian-11" }}
+	r.Later = []advisory.Release{"debian-12", "debian-13"}
 	defer r.Close()
 	all, err := r.Read(t.Context(), []string{dir})
 	if err != nil {
@@ -179,5 +180,30 @@ func TestParseID(t *testing.T) {
 		if got, err := ParseID(text); got != want || (err != nil) != (want == "") {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
 		}
+	}
+}
+
+// Debian 12 has dropped python2.7, so the vendor lists its CVE only for Debian 11. Debian 12's data must
+// still recognize that package, but must not claim to list the CVE.
+func TestLaterReleaseLearnsOfLeftovers(t *testing.T) {
+	const cve = "CVE-2026-0001"
+	const only11 = `{"id":"DEBIAN-` + cve + `","modified":"2026-01-09T00:00:00Z","affected":[{"package":{"ecosystem":"Debian:11","name":"python2.7"},` +
+		`"ranges":[{"type":"ECOSYSTEM","events":[{"introduced":"0"}]}]}]}`
+
+	summary, content, err := reduce(t, "1.json", first, "2.json", only11)
+	testcheck.NoError(t, err)
+	data, err := advisory.Load(strings.NewReader(content))
+	testcheck.NoError(t, err)
+
+	// Debian 13 is wanted too, but the sources have no record of its own.
+	if want := "debian-12 1 2026-01-02"; summary != want {
+		t.Errorf("got %q, want %q", summary, want)
+	}
+	leftover := advisory.Package{Name: "python2.7", Version: "2.7.18-8", Source: "python2.7", SourceVersion: "2.7.18-8"}
+	if why := data.WhyLeftOver(leftover, func(id string) bool { return id == cve }); !strings.Contains(why, "debian-11") {
+		t.Errorf("got the doubt %q, want python2.7 to be left over from debian-11", why)
+	}
+	if record := data.Describe(cve); record != nil {
+		t.Errorf("got the record %+v, want the CVE to be unlisted", record)
 	}
 }

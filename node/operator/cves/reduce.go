@@ -40,6 +40,7 @@ type Reduced struct {
 // Reducer streams advisories from any number of sources into one temporary file for each release.
 type Reducer struct {
 	Keep     func(advisory.Release) bool // nil keeps all
+	Later    []advisory.Release          // these also learn of the CVEs that are listed only for earlier releases
 	Now      time.Time
 	Progress func(text string)
 
@@ -101,6 +102,9 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 func (r *Reducer) finish() (all []*Reduced, _ error) {
 	for _, release := range slices.Sorted(maps.Keys(r.releases)) {
 		one := r.releases[release]
+		if len(one.ids) == 0 {
+			continue // the sources have only its earlier releases
+		}
 		if !one.inForce {
 			r.Notes = append(r.Notes, fmt.Sprintf("left out %s, because all of its advisories are withdrawn", release))
 			continue
@@ -114,7 +118,7 @@ func (r *Reducer) finish() (all []*Reduced, _ error) {
 	if r.seen == 0 && r.invalid.Count > 0 {
 		return nil, fmt.Errorf("there are no valid advisories: %w", &r.invalid)
 	}
-	if len(all) == 0 && len(r.releases) > 0 {
+	if len(all) == 0 && len(r.Notes) > 0 {
 		return nil, fleet.Errorf(fleet.Conflict, "no advisories remain: %s", strings.Join(r.Notes, "; "))
 	}
 	return all, nil
@@ -211,6 +215,9 @@ func (r *Reducer) appendRecord(release advisory.Release, record *advisory.Record
 	if r.seen%recordsPerProgress == 0 {
 		r.Progress(fmt.Sprintf("reading: %d records", r.seen))
 	}
+	if err := r.passToLater(release, record); err != nil {
+		return err
+	}
 	if r.Keep != nil && !r.Keep(release) {
 		r.Skipped[release] = true
 		return nil
@@ -233,4 +240,23 @@ func (r *Reducer) appendRecord(release advisory.Release, record *advisory.Record
 	}
 	one.ids[record.ID] = true
 	return one.out.Add(record)
+}
+
+// passToLater adds a record's packages to the files of the later releases that it omits, because a
+// host can keep such a package through an upgrade. They do not count as records of those releases.
+func (r *Reducer) passToLater(release advisory.Release, record *advisory.Record) error {
+	for _, later := range r.Later {
+		leftovers := record.ForLater(release, later)
+		if leftovers == nil {
+			continue
+		}
+		one, err := r.outputFor(later)
+		if err != nil {
+			return err
+		}
+		if err := one.out.Add(leftovers); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -42,6 +42,8 @@ type Record struct {
 	Streams   []string   `json:"Streams,omitempty"` // the module streams that the summary names
 	Affected  []Affected `json:"Affected,omitempty"`
 	Earlier   []Earlier  `json:"Earlier,omitempty"` // see foreign.go
+
+	siblings []Release // the releases of the OSV record that this one comes from; not stored
 }
 
 // Affected is a range of versions of some packages.
@@ -202,7 +204,9 @@ func (d *Data) index(r *Record) {
 
 	for i := range r.Earlier {
 		e := &r.Earlier[i]
-		e.record = r
+		if e.CVEs == nil {
+			e.CVEs = r.CVEs
+		}
 		d.earlier[e.Name] = append(d.earlier[e.Name], e)
 	}
 
