@@ -56,6 +56,10 @@ type DescribeExposureResult struct {
 	Hosts    int            `json:"Hosts"`
 	Unknown  []UnknownFacts `json:"Unknown"` // the hosts that may have other vulnerabilities
 	Warnings []string       `json:"Warnings,omitempty"`
+
+	// NotAffected counts the hosts that are neither affected nor unknown. It is set only in the answer
+	// about one CVE, and not by voters before 0.6.0.
+	NotAffected *int `json:"NotAffected,omitempty"`
 }
 
 // Vulnerability is a CVE and the hosts that it affects.

@@ -9,6 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 )
 
 // importOSV imports the Debian 12 part of a record. Each entry is "RELEASE SOURCE [FIXED]".
@@ -65,4 +66,35 @@ func TestForeignPackagesAreUnknown(t *testing.T) {
 	}
 	h.advisories.load(t, advisory.KEV, sshCVE)
 	h.want(t, f, exploited, "", " ?leftover ?unfixed")
+}
+
+// Hosts run AlmaLinux 9, and each has one rpm. Only the distribution's own build for release 8 is a leftover.
+// A host that is both affected and unknown is subtracted once from those that are not affected.
+func TestLeftoverRPMsAreUnknown(t *testing.T) {
+	h, f := exposedFleet(t)
+	h.advisories.load(t, "almalinux-9", sshCVE+" openssh 2-1.el9")
+	for name, p := range map[string]inventoryspec.Application{
+		"affected": {Name: "openssh", FullVersion: "1-1.el8", Publisher: "AlmaLinux"},
+		"clean":    {Name: "python3", FullVersion: "3.9.18-1.el9_3", Publisher: "AlmaLinux"},
+		"leftover": {Name: "compat-openssl10", FullVersion: "1:1.0.2o-4.el8_6", Publisher: "AlmaLinux"},
+		"module":   {Name: "python36", FullVersion: "3.6.8-38.module_el8.5.0+2569+5c5719bc", Publisher: "AlmaLinux"},
+		"vendor":   {Name: "backup-agent", FullVersion: "5.0-1.el7", Publisher: "Example Inc."},
+	} {
+		p.Source, p.SourceVersion, p.Manager = p.Name, p.FullVersion, "rpm"
+		h.enrol(t, name, nil)
+		list, packed := h.report(t, name, map[string]inventoryspec.Content{
+			"AWS:Application":                 inventoryspec.Rows([]inventoryspec.Application{p}),
+			"AWS:InstanceInformation":         inventoryspec.Rows([]inventoryspec.Instance{{PlatformId: "almalinux", PlatformVersion: "9.4"}}),
+			"AWS:InstanceDetailedInformation": inventoryspec.Rows([]inventoryspec.System{{Virtualization: "lxc"}}),
+			"Fleet:Kernel":                    inventoryspec.Rows([]inventoryspec.Kernel{}),
+			inventoryspec.RepositoryType:      inventoryspec.Rows([]inventoryspec.Repository{}),
+			inventoryspec.ReplacedType:        inventoryspec.Rows([]inventoryspec.Replaced{}),
+		})
+		testcheck.NoError(t, f.Take(t.Context(), list, packed))
+	}
+
+	h.wantExposure(t, f, fleet.DescribeExposureRequest{}, sshCVE+" [fix available:1]; ?affected; ?leftover; ?module")
+	if got := *h.exposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}).NotAffected; got != 2 {
+		t.Errorf("got %d hosts that are not affected, want 2: clean and vendor", got)
+	}
 }

@@ -25,6 +25,7 @@ const onQueriedHosts = `"host id" IN (SELECT host FROM "all hosts")`
 const (
 	builtUsingColumn = 5 + iota
 	managerColumn
+	publisherColumn
 	rowIDColumn
 	commonColumn
 )
@@ -33,7 +34,7 @@ const (
 func (x *exposure) installedPackagesSQL() string {
 	// Older agents report no SourceVersion, and the binary's version would give wrong results.
 	const query = `
-		SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, "row id", %s
+		SELECT Name, FullVersion, Source, SourceVersion, Module, BuiltUsing, Manager, Publisher, "row id", %s
 		FROM main.row_application r
 		WHERE SourceVersion IS NOT NULL AND %s`
 
@@ -75,7 +76,7 @@ func (x *exposure) matchInstalled() error {
 			return hosts, err
 		})
 
-		manager := s.ColumnText(managerColumn)
+		manager, publisher := s.ColumnText(managerColumn), s.ColumnText(publisherColumn)
 		for _, c := range x.classes {
 			if c.data.Release.Manager() != manager {
 				continue
@@ -84,6 +85,9 @@ func (x *exposure) matchInstalled() error {
 				return err
 			}
 			if err := x.matchPackage(c, p); err != nil {
+				return err
+			}
+			if err := x.doubtOldBuild(c, p, publisher); err != nil {
 				return err
 			}
 		}
@@ -121,6 +125,20 @@ func (x *exposure) collectImage(c *hostClass, p installedPackage) error {
 		x.hosts[i].images = append(x.hosts[i].images, len(x.images))
 	}
 	x.images = append(x.images, p.Package)
+	return nil
+}
+
+// doubtOldBuild makes the hosts of a class unknown that have an rpm from an earlier release.
+func (x *exposure) doubtOldBuild(c *hostClass, p installedPackage, publisher string) error {
+	why := c.data.Release.WhyOldBuild(p.Package, publisher)
+	if why == "" || c.data.Release.IsKernel(p.Package) { // only the running kernel counts
+		return nil
+	}
+	hosts, err := p.hostsIn(c)
+	if err != nil {
+		return err
+	}
+	x.markUnknown(hosts, why)
 	return nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
@@ -21,13 +20,17 @@ import (
 // Exposure summarizes the vulnerabilities of the hosts that q may read.
 func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	var result *fleet.DescribeExposureResult
+	var x *exposure
 
 	// Query applies the caller's permissions and limits, and lists the unknown hosts. To reuse that,
 	// run a trivial query, and compute the summary in the hook that runs before it.
 	q.Query = "SELECT 1"
 	q.Only = req.Only
 	q.before = func(run *queryRun) (err error) {
-		result, err = run.summarizeExposure(req, f.host.Stamp())
+		if x, err = run.computeExposure(req.CVE, req.Exploited, f.host.Stamp()); err != nil {
+			return err
+		}
+		result, err = x.answer(req)
 		return err
 	}
 
@@ -36,16 +39,28 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 		return nil, err
 	}
 	result.Hosts, result.Unknown = answer.Hosts, answer.Unknown
+	if req.CVE != "" {
+		result.NotAffected = new(result.Hosts - x.countAffectedOrUnknown(result.Unknown))
+	}
 	return result, nil
 }
 
-// summarizeExposure returns the result of req without Hosts and Unknown, which the query provides.
-func (q *queryRun) summarizeExposure(req *fleet.DescribeExposureRequest, now time.Time) (*fleet.DescribeExposureResult, error) {
-	x, err := q.computeExposure(req.CVE, req.Exploited, now)
-	if err != nil {
-		return nil, err
+// countAffectedOrUnknown counts by ID, because a host can be both, and names are not unique.
+func (x *exposure) countAffectedOrUnknown(unknown []fleet.UnknownFacts) int {
+	ids := map[fleet.NodeID]bool{}
+	for _, p := range x.packages {
+		for i := range p.hosts.all() {
+			ids[x.hosts[i].id] = true
+		}
 	}
+	for _, u := range unknown {
+		ids[u.InstanceId] = true
+	}
+	return len(ids)
+}
 
+// answer returns the result of req without Hosts and Unknown, which the query provides.
+func (x *exposure) answer(req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	needsCatalog := req.Exploited
 	if needsCatalog && x.exploited == nil {
 		return nil, fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
