@@ -74,6 +74,10 @@ type NodeView struct {
 
 	// Platform is Windows or MacOS if the host's inventory says so, and otherwise absent.
 	Platform string `json:"Platform,omitempty"`
+
+	// Flapping is set if the host is offline again, and has not stayed online since an earlier absence
+	// that began more than ten minutes ago.
+	Flapping bool `json:"Flapping,omitempty"`
 }
 
 // Display names of a host's quorum role.

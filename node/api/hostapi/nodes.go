@@ -4,11 +4,14 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"time"
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/clusterview"
 	"fleet/node/api/paging"
+	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )
@@ -45,6 +48,23 @@ func nodeView(cluster *clusterview.View, n *fleet.Node) fleet.NodeView {
 		}
 	}
 	return v
+}
+
+// isFlapping reports whether an offline host has returned only briefly since it was first lost, and that
+// was longer ago than a reboot takes.
+func (h *Handlers) isFlapping(v state.View, cluster *clusterview.View, id fleet.NodeID) bool {
+	if cluster.Ping(id) != fleet.PingConnectionLost {
+		return false
+	}
+	lost := events.LostSince(v, id)
+	if lost == 0 {
+		return false
+	}
+
+	// Compare ages, because the report has fleet time, and the heartbeat has a voter's clock.
+	sinceLost := h.FleetTime().Sub(time.Unix(0, lost))
+	sinceSeen := cluster.Now.Sub(cluster.Seen[id].LastSeen)
+	return sinceLost >= liveness.RebootGrace && sinceSeen < sinceLost
 }
 
 // DescribeNodes lists the visible hosts, either enrolled or removed.
@@ -93,6 +113,7 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		v := nodeView(cluster, n)
 		v.Replaces = c.Scope.Mention(v.Replaces)
 		v.ReachVia = c.Scope.Mention(v.ReachVia)
+		v.Flapping = h.isFlapping(store.View, cluster, n.ID)
 		if req.Brief {
 			// nodeView derived these from the empty view, so they mean nothing.
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""

@@ -20,6 +20,15 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// LostSince returns the stamp at which a host was reported offline, or 0 once it is reported as back.
+// A host that is lost again soon after its return is reported as back only when it stays online.
+func LostSince(v state.View, id fleet.NodeID) int64 {
+	if c := v.Condition(lostPrefix + string(id)); c != nil {
+		return c.Since
+	}
+	return 0
+}
+
 // hostNotes returns the notes that report lost and returned hosts.
 func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 	lost := t.offlineReportDelays(v, seen)

@@ -81,7 +81,7 @@ func (e excusedHosts) count(hosts []fleet.NodeID) (n int) {
 // addAbsentHosts adds the items about hosts that are not online. now is the voter's time.
 func (r *Report) addAbsentHosts(absent []fleet.NodeView, now fleet.Instant, silences warning.Silences) excusedHosts {
 	excused := excusedHosts{}
-	var lost, unheard, rebooting []string
+	var lost, flapping, unheard, rebooting []string
 	for _, n := range absent {
 		name := cmp.Or(n.Name, string(n.InstanceId))
 
@@ -94,6 +94,8 @@ func (r *Report) addAbsentHosts(absent []fleet.NodeView, now fleet.Instant, sile
 		case silences.Hide(warning.HostOffline.With(name)):
 			r.Silenced++
 			excused[n.InstanceId] = true
+		case absence.Abs() < liveness.RebootGrace && n.Flapping:
+			flapping = append(flapping, name)
 		case absence.Abs() < liveness.RebootGrace:
 			rebooting = append(rebooting, name)
 			excused[n.InstanceId] = true
@@ -106,6 +108,7 @@ func (r *Report) addAbsentHosts(absent []fleet.NodeView, now fleet.Instant, sile
 
 	code, remedy := warning.HostOffline.Code, warning.HostOffline.Remedy
 	r.addHosts(lost, Item{Kind: HostsOffline, Level: Severe, Title: "offline", WarningCode: code, Remedy: remedy})
+	r.addHosts(flapping, Item{Kind: HostsOffline, Level: Severe, Title: "repeatedly offline", WarningCode: code, Remedy: remedy})
 	r.addHosts(unheard, Item{Kind: HostsUnheard, Level: Unknown, Title: "not heard from since the voters started", WarningCode: code, Remedy: remedy})
 	r.addHosts(rebooting, Item{
 		Kind: HostsOffline, Level: Notice, WarningCode: code,

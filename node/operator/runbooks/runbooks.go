@@ -14,7 +14,7 @@ import (
 )
 
 // Troubled returns the runbooks whose last run failed or left work undone. Their field Last has that
-// run; see executions.LastTrouble.
+// run; see executions.LastTrouble. Of triggered runs, the last one with each set of parameters counts.
 func Troubled(ctx context.Context, api *client.Client) ([]fleet.RunbookView, error) {
 	all, err := List(ctx, api)
 	if err != nil {
@@ -22,7 +22,12 @@ func Troubled(ctx context.Context, api *client.Client) ([]fleet.RunbookView, err
 	}
 
 	for i := range all {
-		if all[i].Last, err = executions.LastTrouble(ctx, api, all[i].Last); err != nil {
+		v := &all[i]
+		v.Last, err = executions.LastTrouble(ctx, api, v.Last)
+		if err == nil && v.Last == nil && v.Triggers > 0 {
+			v.Last, err = unrepairedRun(ctx, api, v.Name)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -113,6 +113,61 @@ func TestFullCheckFindsLostHost(t *testing.T) {
 	})
 }
 
+// A host is online for only 90 seconds at a time, which is too slow for the warning about restarts. Two
+// absences can be reboots, but the third fails the full check.
+func TestFullCheckFindsFlappingHost(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 1, sim.Options{}, func(f *stateFleet) {
+		const oneVoter = "this fleet has one voter: if n1 fails, you cannot run commands or make changes"
+		goOffline := func() {
+			time.Sleep(90 * time.Second)
+			f.Crash("n2")
+			time.Sleep(2 * time.Minute)
+			f.skip(6 * time.Minute)
+		}
+
+		for range 2 {
+			goOffline()
+			wantProblems(f, "during a reboot", oneVoter)
+			f.Start("n2")
+		}
+
+		goOffline()
+		wantProblems(f, "during the third absence", "1 host repeatedly offline", oneVoter)
+	})
+}
+
+// A trigger starts a runbook for each host on which a command fails. Its success on n5 does not hide its
+// failure on n4, but a success on n4 does.
+func TestFullCheckKeepsFailureOfTriggeredRun(t *testing.T) {
+	t.Parallel()
+	withTriggers(t, func(t *testing.T, f *triggerFleet) {
+		failsCheck := func() bool {
+			isRun := func(item attention.Item) bool { return item.Kind == attention.RunbookRun }
+			return slices.ContainsFunc(fullCheck(f.stateFleet).Problems(), isRun)
+		}
+		trigger := func(host, script string) {
+			book := triggeredRunbook("heal", onFailedHost, "$.detail.instance-id", scriptStep("{{ Subject }}", script), 10)
+			book.Expect = f.version(fleet.RunbookType, "heal")
+			f.Define(fleet.RunbookType, book)
+			f.sendScript(host, "bad")
+			time.Sleep(20 * time.Second)
+		}
+
+		trigger("n4", "bad repair")
+		trigger("n5", "repair")
+		f.expectRuns("after both hosts", "heal", "Failed n4", "Success n5")
+		if !failsCheck() {
+			t.Error("after the success on n5: got no problem, want the failure on n4")
+		}
+
+		trigger("n4", "repair again")
+		if failsCheck() {
+			t.Error("after the success on n4: got a failed run, want none")
+		}
+	})
+}
+
 // A host cannot write to its data directory, but keeps sending heartbeats. The full check names it
 // until the directory is repaired.
 func TestFullCheckFindsUnwritableDataDirectory(t *testing.T) {
