@@ -145,6 +145,13 @@ func identityFlag() []cli.Flag {
 }
 
 func backupPrint(env *cmdenv.Env, c *cli.Context, info *backups.Info) error {
+	if info.ResultsProblem != "" {
+		env.WarningLines([]fleet.Warning{{
+			Message: "the backup is incomplete: " + info.ResultsProblem,
+			Remedy:  "a restore works without them; to include them, start any offline voters and create another backup",
+		}})
+	}
+
 	return env.Print(c, cmdenv.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
 		by := string(info.Operator)
 		if info.Voter != "" {

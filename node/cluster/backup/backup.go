@@ -97,3 +97,18 @@ func (b *Backup) Voter() fleet.NodeID {
 
 // SignerKnown reports whether the signer is an operator or voter in the backed-up state.
 func (b *Backup) SignerKnown() bool { return b.SignedByOperator() || b.Voter() != "" }
+
+// ResultsProblem describes the commands whose archived results the backup lacks, or returns "".
+// A backup includes every archive that a voter could read, so a command that still names one has none.
+func (b *Backup) ResultsProblem() string {
+	var ids []string
+	for _, c := range b.State().AllCommands() {
+		if c.History != nil {
+			ids = append(ids, string(c.ID))
+		}
+	}
+	if len(ids) == 0 {
+		return ""
+	}
+	return "it lacks the per-host results of these commands, because no reachable voter has their archives: " + fleet.FewOf(ids)
+}

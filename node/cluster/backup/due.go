@@ -40,6 +40,10 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
 
+	if err := checkBootMounts(cmp.Or(s.cfg.Fstab, "/etc/fstab"), spec.Directory); err != nil {
+		return before, false, err
+	}
+
 	now := s.cfg.Now()
 	if signed.After(now) && signed.Sub(now) <= entry.Skew {
 		now = signed // despite clock skew, a backup must not predate its schedule

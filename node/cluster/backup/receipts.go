@@ -45,7 +45,7 @@ type receipt struct {
 	File      string             `json:"File"`
 	SHA256    string             `json:"SHA256"`
 
-	// These are set if the backup lacks stored files; see Writer.StoredFiles.
+	// These are set if the backup lacks stored files or command results.
 	Lacks        string `json:"Lacks,omitempty"`
 	LastComplete string `json:"LastComplete,omitempty"` // the newest backup that lacked none
 }
@@ -212,5 +212,5 @@ func (s *Scheduler) checkComplete(spec *fleet.BackupSchedule, status Status) err
 		return nil
 	}
 	return errIncomplete{fleet.Errorf(fleet.NotFound, "%s", last.Lacks).
-		WithHint("store them again, and the next backup includes them; until then, the last complete backup is kept")}
+		WithHint("start any offline voters and store lost files again, and the next backup includes them; until then, the last complete backup is kept")}
 }

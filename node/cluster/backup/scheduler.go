@@ -45,6 +45,7 @@ type SchedulerConfig struct {
 	Self    fleet.NodeID
 	Fleet   fleet.ID
 	DataDir string // this host's data directory; backups must be outside it
+	Fstab   string // "" means /etc/fstab
 
 	Store func() *state.Store                           // the local copy of the committed state
 	State func(ctx context.Context, to io.Writer) error // a snapshot that covers every acknowledged write

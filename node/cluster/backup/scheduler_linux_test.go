@@ -64,3 +64,26 @@ func TestSchedulerMissingMount(t *testing.T) {
 		k.warns("")
 	})
 }
+
+// The file system of the backup directory is missing before the first backup, so only fstab can show that.
+func TestSchedulerMountNeverPresent(t *testing.T) {
+	simulate(t, func(k *testVoter) {
+		writeFstab := func(options string) {
+			text := "/dev/a / ext4 defaults\n/dev/b " + k.dir + "-other ext4 defaults\n/dev/c " + filepath.Dir(k.dir) + "/ ext4 " + options
+			testcheck.NoError(t, os.WriteFile(k.scheduler.cfg.Fstab, []byte(text), 0o600))
+		}
+		writeFstab("nofail")
+
+		k.schedule("nightly", nightly, nil)
+
+		k.want("nightly")
+		k.warns("is not mounted")
+
+		// A file system that is mounted by hand may be absent.
+		writeFstab("noauto")
+		k.pass(checkInterval)
+
+		k.want("nightly", "20000101T000100")
+		k.warns("")
+	})
+}

@@ -53,7 +53,7 @@ func simulate(t *testing.T, test func(k *testVoter)) {
 		testcheck.NoError(t, os.Mkdir(k.dir, 0o700))
 		k.votes.Store(true)
 		k.scheduler = NewScheduler(SchedulerConfig{
-			Self: k.node, Fleet: k.id, DataDir: t.TempDir(), Store: k.fsm.Store, Now: k.now,
+			Self: k.node, Fleet: k.id, DataDir: t.TempDir(), Fstab: filepath.Join(t.TempDir(), "fstab"), Store: k.fsm.Store, Now: k.now,
 			State: func(ctx context.Context, to io.Writer) error {
 				if other := k.state.Load(); other != nil {
 					return (*other)(ctx, to)

@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -108,7 +109,7 @@ func verifyAndRename(dir *os.Root, partial, final string, sum fleet.Digest) erro
 }
 
 // writeContents verifies the state and writes the backup's contents to out. lacks describes the
-// stored files that it had to leave out.
+// stored files or command results that it had to leave out.
 func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *fleet.BackupSchedule, to []age.Recipient,
 	now time.Time) (lacks string, _ error) {
 	key, votes := s.cfg.Key()
@@ -157,7 +158,7 @@ func (s *Scheduler) writeContents(ctx context.Context, out io.Writer, spec *flee
 			return "", err
 		}
 	}
-	return lacks, w.Close(key, b.Signature)
+	return cmp.Or(lacks, b.ResultsProblem()), w.Close(key, b.Signature)
 }
 
 // noStateError means that the snapshot did not even start, as during a partition. Such an attempt

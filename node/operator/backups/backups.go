@@ -87,6 +87,8 @@ type Info struct {
 	FilesNotIncluded []string `json:"FilesNotIncluded,omitempty"`
 	FilesProblem     string   `json:"FilesProblem,omitempty"` // only from Create: why requested files are missing
 
+	ResultsProblem string `json:"ResultsProblem,omitempty"` // which commands lack their per-host results
+
 	// NeedsNewerRelease is set if the fleet runs a newer release than this client. The file
 	// is complete, but KnownKey and the counts cover only what this release can read.
 	NeedsNewerRelease bool `json:"NeedsNewerRelease,omitempty"`
@@ -123,6 +125,9 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	}
 	info.countDefinitions(s)
 	info.listFiles(b)
+	if !info.NeedsNewerRelease { // otherwise b has only a part of the state
+		info.ResultsProblem = b.ResultsProblem()
+	}
 
 	host, err := enrollment.BackupHost(b.Parts)
 	if err != nil {

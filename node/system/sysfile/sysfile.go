@@ -1,4 +1,4 @@
-// Package sysfile parses files in which Linux describes a host: os-release,
+// Package sysfile parses files in which Linux describes a host: os-release, fstab,
 // /proc/PID/mountinfo and the socket tables in /proc/net. Callers read the files.
 package sysfile
 
@@ -58,7 +58,22 @@ func ParseMount(line string) (Mount, bool) {
 	}, true
 }
 
-// unescape decodes the octal escapes of mountinfo.
+// BootMounts returns the mount points in an fstab file, except those with the option noauto.
+func BootMounts(fstab string) (paths []string) {
+	for line := range strings.Lines(fstab) {
+		fields := strings.Fields(line) // source, mount point, type, and optionally options
+		if len(fields) < 3 || strings.HasPrefix(fields[0], "#") || !strings.HasPrefix(fields[1], "/") {
+			continue
+		}
+		if len(fields) > 3 && slices.Contains(strings.Split(fields[3], ","), "noauto") {
+			continue
+		}
+		paths = append(paths, unescape(fields[1]))
+	}
+	return paths
+}
+
+// unescape decodes the octal escapes of mountinfo and fstab.
 func unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {

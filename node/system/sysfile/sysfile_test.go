@@ -14,6 +14,8 @@ func FuzzParsers(f *testing.F) {
 		"0: 01000001:1F90 00000000:0000 0A 0:0 00:0 0 33 0 12345 1": "{tcp 1.0.0.1 8080 33 12345 true}",
 		"0: 01000001:1F90 01000001:0016 01 0:0 00:0 0 33 0 12345 1": "{tcp 1.0.0.1 8080 33 12345 false}",
 		"0: 010001:1F90 00000000:0000 0A 0:0 00:0 0 33 0 12345 1":   "map[]",
+
+		"a /b\\040c xfs nofail\n#a /d xfs\na /e xfs ro,noauto\na none swap\na /f nfs": "[/b c /f]",
 	}
 	for text := range known {
 		f.Add(text)
@@ -25,6 +27,9 @@ func FuzzParsers(f *testing.F) {
 		}
 		if s, ok := ParseSocket("tcp6", text); ok {
 			got = s
+		}
+		if paths := BootMounts(text); paths != nil {
+			got = paths
 		}
 		if want, ok := known[text]; ok && fmt.Sprint(got) != want {
 			t.Errorf("%q: got %v, want %s", text, got, want)

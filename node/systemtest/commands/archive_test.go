@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	backupfile "fleet/node/cluster/backup"
 	"fleet/node/command/archive"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -88,6 +89,9 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		if rows := fsm.Store().Invocations(id); len(rows) != 4 || rows[0].State != fleet.Success {
 			t.Errorf("the backup has the rows %+v, want 4 that succeeded", rows)
 		}
+		if problem := (&backupfile.Backup{FSM: fsm}).ResultsProblem(); problem != "" {
+			t.Errorf("the complete backup has the problem %q, want none", problem)
+		}
 
 		// A voter that loses the blob fetches it from another.
 		d := m.Store().Command(id).History.Digest
@@ -109,6 +113,11 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		backup.Reset()
 		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Errorf("backup with a lost history: got %v, want success", err)
+		}
+		fsm = raftfsm.New(f.Credential.Fleet)
+		testcheck.NoError(t, fsm.Restore(io.NopCloser(&backup)))
+		if problem := (&backupfile.Backup{FSM: fsm}).ResultsProblem(); !strings.Contains(problem, string(id)) {
+			t.Errorf("backup with a lost history: got the problem %q, want it to name %s", problem, id)
 		}
 	})
 }
