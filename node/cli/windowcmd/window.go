@@ -243,6 +243,11 @@ func windowRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
+	var unstarted []fleet.Warning
+	for _, name := range c.Args().Slice() {
+		unstarted = append(unstarted, windows.UnstartedTasks(c.Context, api, name)...)
+	}
+
 	gone, err := definitions.Remove(c.Context, api, fleet.WindowType, c.Args().Slice())
 	for _, note := range gone {
 		_ = env.IgnoreNotFound(note) // called only to print the note
@@ -256,5 +261,6 @@ func windowRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			noteStopping(env, w.Last.ExecutionId)
 		}
 	}
+	env.WarningLines(unstarted)
 	return nil
 }

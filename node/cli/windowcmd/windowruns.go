@@ -86,6 +86,7 @@ func windowAttach(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func windowStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	unstarted := windows.UnstartedTasks(c.Context, api, c.Args().First())
 	id, err := windows.Stop(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -95,6 +96,7 @@ func windowStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		fmt.Fprintf(env.Err, "nothing to do: %s is not running\n", c.Args().First())
 	} else {
 		noteStopping(env, id)
+		env.WarningLines(unstarted)
 	}
 	return nil
 }

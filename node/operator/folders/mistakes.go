@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
@@ -71,7 +72,8 @@ func (p *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 	p.findFailedRollouts(ctx, api, files)
 }
 
-// warnOfLeftovers names what hosts keep although the plan's associations stop managing it.
+// warnOfLeftovers names what hosts keep although the plan's associations stop managing it, and the
+// tasks that a removed window no longer runs.
 func (p *Plan) warnOfLeftovers(ctx context.Context, api *client.Client, drafts map[string]*associations.Draft) {
 	updated := map[string]bool{}
 	var documents []string
@@ -79,6 +81,8 @@ func (p *Plan) warnOfLeftovers(ctx context.Context, api *client.Client, drafts m
 		switch {
 		case c.Type == fleet.AssociationType && c.Change == Remove:
 			p.warnings = append(p.warnings, associations.RemovalLeftovers(ctx, api, c.Name)...)
+		case c.Type == fleet.WindowType && c.Change == Remove:
+			p.warnings = append(p.warnings, windows.UnstartedTasks(ctx, api, c.Name)...)
 		case c.Type == fleet.AssociationType && c.Change == Update:
 			updated[c.Name] = true
 		case c.Type == folder.Document && c.Change == Update:
