@@ -61,6 +61,9 @@ func noteLimits(env *cmdenv.Env, c *cli.Context) {
 // isDiscarded reports whether output goes to the null device. Nobody then reads the line that a note would
 // qualify, and cron would mail the note after every run.
 func isDiscarded(out io.Writer) bool {
+	if results, ok := out.(*cmdenv.Results); ok {
+		out = results.W
+	}
 	file, isFile := out.(*os.File)
 	if !isFile {
 		return false
