@@ -9,7 +9,7 @@ import (
 )
 
 // A step fails, its onFailure starts a rollback, and an operator stops the run. The rollback finishes,
-// but nothing that a successful run would do next.
+// but nothing that a successful run would do next. The run still counts as failed.
 func TestStopLetsARollbackFinish(t *testing.T) {
 	deploy := shell("deploy", "a", "true", "onFailure: 'step:undo'")
 	more := shell("more", "b", "true", "isEnd: true")
@@ -21,27 +21,27 @@ func TestStopLetsARollbackFinish(t *testing.T) {
 	}{
 		"all of its steps": {
 			[]string{deploy, more, undo, shell("start", "a", "true")},
-			"Cancelled: deploy[a] Failed, undo[a] Success, start[a] Success",
+			"Failed: deploy[a] Failed, undo[a] Success, start[a] Success",
 		},
 		"until it rejoins the other steps": {
 			[]string{deploy, more, shell("undo", "a", "true", "nextStep: more")},
-			"Cancelled: deploy[a] Failed, undo[a] Success",
+			"Failed: deploy[a] Failed, undo[a] Success",
 		},
 		"without trying again": {
 			[]string{deploy, more, shell("undo", "a", "true", "nextStep: deploy")},
-			"Cancelled: deploy[a] Failed, undo[a] Success",
+			"Failed: deploy[a] Failed, undo[a] Success",
 		},
 		"a last step that also follows a success": {
 			[]string{deploy, undo, more},
-			"Cancelled: deploy[a] Failed, undo[a] Success",
+			"Failed: deploy[a] Failed, undo[a] Success",
 		},
 		"until it waits for a person": {
 			[]string{deploy, more, undo, "{name: hold, action: 'aws:pause'}"},
-			"Cancelled: deploy[a] Failed, undo[a] Success",
+			"Failed: deploy[a] Failed, undo[a] Success",
 		},
 		"a step that changes a label": {
 			[]string{deploy, more, undo, addLabel("")},
-			"Cancelled: deploy[a] Failed, undo[a] Success, mark[] Success",
+			"Failed: deploy[a] Failed, undo[a] Success, mark[] Success",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -59,7 +59,8 @@ func TestStopLetsARollbackFinish(t *testing.T) {
 	}
 }
 
-// An operator stops a run after a failure, and the step that is running is cancelled.
+// An operator stops a run after a failure, and the step that is running is cancelled. From level 8, a
+// critical failure decides the result.
 func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 	more := shell("more", "b", "true", "isEnd: true")
 	undo := shell("undo", "a", "true")
@@ -71,15 +72,15 @@ func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 		stop  func(*world)
 		want  string
 	}{
-		"a rollback, by force":      {entry.TrustLevel, withRollback, (*world).forceStop, "undo"},
-		"a rollback, below level 8": {entry.TrustLevel - 1, withRollback, (*world).stopRun, "undo"},
+		"a rollback, by force":      {entry.TrustLevel, withRollback, (*world).forceStop, "Failed: deploy[a] Failed, undo[a] Cancelled"},
+		"a rollback, below level 8": {entry.TrustLevel - 1, withRollback, (*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled"},
 		"the alternative to a step that is not critical": {
 			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
-			(*world).stopRun, "undo",
+			(*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled",
 		},
 		"another try": {
 			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
-			(*world).stopRun, "deploy",
+			(*world).stopRun, "Failed: deploy[a] Failed, deploy[a] Cancelled",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -91,7 +92,7 @@ func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 			tc.stop(w)
 			w.tick(cancelTime)
 
-			w.want("Cancelled: deploy[a] Failed, " + tc.want + "[a] Cancelled")
+			w.want(tc.want)
 		})
 	}
 }

@@ -137,5 +137,10 @@ func (r *run) endStoppedRun() {
 		status = fleet.ExecutionFailed
 		reason = "it stopped early, because the operator who started it expired or logged out"
 	}
+
+	// Checks and notifications ignore a cancelled run, so a stop must not hide an earlier failure.
+	if r.e.Run.Failure != "" && r.Features() >= entry.TrustLevel {
+		status = r.e.Run.Failure
+	}
 	r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))
 }
