@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator/attention"
 	"fleet/node/operator/standing"
 	"fleet/node/trust/ops"
@@ -28,6 +30,7 @@ var checkCodes = map[string]int{fleet.HealthOK: 0, fleet.HealthWarning: 1, fleet
 const (
 	healthUnknown = attention.StatusUnknown
 	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
+	leaderWait    = 3 * time.Second // enough for an election, or for a voter that has just started
 )
 
 // runHealthCheck prints one line that reports whether the fleet has a quorum.
@@ -36,7 +39,7 @@ func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 	defer cancel()
 	c.Context = ctx
 
-	h := readHealth(env, c)
+	h := settledHealth(ctx, func() *fleet.Health { return readHealth(env, c) })
 	hasQuorum := h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning
 	if opt.Strict.Get(c) && hasQuorum {
 		applyWarnings(env, c, h)
@@ -47,6 +50,19 @@ func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 		defer noteLimits(env, c)
 	}
 	return printCheck(env, c, h, h.Status, env.ReasonText(h.Message))
+}
+
+// settledHealth calls read again for a moment if most voters answer, but none is known to lead.
+func settledHealth(ctx context.Context, read func() *fleet.Health) *fleet.Health {
+	end := time.Now().Add(leaderWait)
+	for {
+		h := read()
+		hasLeader := slices.ContainsFunc(h.Members, func(m fleet.QuorumMember) bool { return m.Leader })
+		lacksOnlyLeader := h.Status == fleet.HealthCritical && h.Answering > h.Voters/2 && !hasLeader
+		if !lacksOnlyLeader || time.Now().After(end) || !sleep.For(ctx, leaderWait/10) {
+			return h
+		}
+	}
 }
 
 // noteLimits says what the check leaves out. The note goes to stderr, because programs match the line.
