@@ -1,6 +1,7 @@
 package eventcmd
 
 import (
+	"context"
 	"cmp"
 	"fmt"
 	"slices"
@@ -13,7 +14,9 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/standing"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/warning"
 	"fleet/node/trust/ops"
 )
@@ -132,9 +135,34 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 			noteRemainingSilence(env, s.Code, list)
 		} else {
 			printNewSilence(env, s, list)
+			noteUnknownSubject(c.Context, env, api, s)
 		}
 		return nil
 	})
+}
+
+// noteUnknownSubject points out a typo in a silence for the full check, which no list of warnings can
+// reveal. The note is advisory, so errors are ignored.
+func noteUnknownSubject(ctx context.Context, env *cmdenv.Env, api *client.Client, s fleet.Silence) {
+	if s.Subject == "" {
+		return
+	}
+	isMissing := func(typ string) bool {
+		all, err := definitions.List(ctx, api, typ)
+		return err == nil && !slices.ContainsFunc(all, func(d fleet.DefinitionView) bool { return d.Name == s.Subject })
+	}
+
+	switch s.Code {
+	case warning.HostOffline.Code:
+		hosts, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+		if err == nil && !slices.ContainsFunc(hosts, func(n fleet.NodeView) bool { return n.Name == s.Subject }) {
+			env.Notes([]string{"no host has this name; compare it with: fleet node ls"})
+		}
+	case warning.RunFailed.Code:
+		if isMissing(fleet.WindowType) && isMissing(fleet.RunbookType) {
+			env.Notes([]string{"no window or runbook has this name; compare it with: fleet status --full"})
+		}
+	}
 }
 
 // printNewSilence confirms a silence. It adds a note if the silence hides nothing, which suggests a typo.

@@ -88,7 +88,7 @@ func (r *Report) addCommands(failed []ssm.Command, more bool) {
 	r.add(Item{
 		Kind: FailedCommands, Level: Notice,
 		Title:  fmt.Sprintf("%s failed in the last %.0f hours", count, commandsSpan.Hours()),
-		Detail: cmp.Or(newest.Comment, newest.DocumentName),
+		Detail: "the latest is " + cmp.Or(newest.Comment, newest.DocumentName),
 		Remedy: "fleet command ls --status Failed",
 		ID:     newest.CommandId,
 		Time:   fleet.Instant(newest.RequestedDateTime),
