@@ -78,6 +78,7 @@ func TestLeftoverRPMsAreUnknown(t *testing.T) {
 		"clean":    {Name: "python3", FullVersion: "3.9.18-1.el9_3", Publisher: "AlmaLinux"},
 		"leftover": {Name: "compat-openssl10", FullVersion: "1:1.0.2o-4.el8_6", Publisher: "AlmaLinux"},
 		"module":   {Name: "python36", FullVersion: "3.6.8-38.module_el8.5.0+2569+5c5719bc", Publisher: "AlmaLinux"},
+		"shim":     {Name: "shim-x64", FullVersion: "15-15.el8_2", Publisher: "AlmaLinux"},
 		"vendor":   {Name: "backup-agent", FullVersion: "5.0-1.el7", Publisher: "Example Inc."},
 	} {
 		p.Source, p.SourceVersion, p.Manager = p.Name, p.FullVersion, "rpm"
@@ -94,7 +95,7 @@ func TestLeftoverRPMsAreUnknown(t *testing.T) {
 	}
 
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{}, sshCVE+" [fix available:1]; ?affected; ?leftover; ?module")
-	if got := *h.exposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}).NotAffected; got != 2 {
-		t.Errorf("got %d hosts that are not affected, want 2: clean and vendor", got)
+	if got := *h.exposure(t, f, fleet.DescribeExposureRequest{CVE: sshCVE}).NotAffected; got != 3 {
+		t.Errorf("got %d hosts that are not affected, want 3: clean, shim and vendor", got)
 	}
 }

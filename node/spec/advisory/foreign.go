@@ -126,7 +126,8 @@ var (
 // WhyOldBuild returns why no record of an rpm release covers a package of the distribution, or "". Other
 // publishers are exempt, because many offer one build for all releases.
 func (r Release) WhyOldBuild(p Package, publisher string) string {
-	if r.distribution().deb {
+	// A release can ship the shim of the one before it, because each new build needs Microsoft's signature.
+	if r.distribution().deb || strings.HasPrefix(p.Name, "shim-") {
 		return ""
 	}
 	m := enterpriseTag.FindStringSubmatch(p.Version)
