@@ -233,8 +233,9 @@ func scriptPath(name string) string {
 // TestManualNotation checks, without a lab, that no example escapes TestManual unnoticed.
 func TestManualNotation(t *testing.T) {
 	var tests []byte
-	files, _ := filepath.Glob("*_test.go")
-	for _, file := range files {
+	labTests, _ := filepath.Glob("*_test.go")
+	cliTests, _ := filepath.Glob("../../node/cli/*_test.go")
+	for _, file := range append(labTests, cliTests...) {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -247,7 +248,7 @@ func TestManualNotation(t *testing.T) {
 		for _, name := range p.runBy {
 			_, err := os.Stat(scriptPath(name))
 			if err != nil && !strings.Contains(string(tests), "\nfunc "+name+"(t *testing.T)") {
-				t.Errorf("%s: %s is neither a lab test nor a test script", p.path, name)
+				t.Errorf("%s: %s is not a lab test, a CLI test or a test script", p.path, name)
 			}
 		}
 	}
