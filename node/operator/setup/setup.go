@@ -125,6 +125,9 @@ func (p *Plan) Apply(ctx context.Context, timeout time.Duration) (took time.Dura
 	start := p.Manager.Start
 	if p.running {
 		start = p.Manager.Restart
+	} else if p.runsOutsideService(ctx) {
+		return 0, nil, setupError("the service was not started",
+			fleet.Errorf(fleet.Conflict, "an agent is running outside the service, and must be stopped first"))
 	}
 	began := time.Now()
 	before, err := p.Manager.Status(ctx)
@@ -222,3 +225,13 @@ func errNotRunning(state, result string) error {
 
 // Restarts reports whether Apply replaces a running agent.
 func (p *Plan) Restarts() bool { return p.running }
+
+// runsOutsideService reports whether an agent responds although the service is not running. The
+// service's own agent could not start beside it, and its responses would be taken for success.
+func (p *Plan) runsOutsideService(ctx context.Context) bool {
+	if _, err := client.OpenLocal(p.socket).Status(ctx); err != nil {
+		return false
+	}
+	unit, err := p.Manager.Status(ctx)
+	return err == nil && !unit.Running && !unit.Queued
+}
