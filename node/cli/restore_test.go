@@ -328,8 +328,8 @@ func TestRestoreWithKeys(t *testing.T) {
 	}
 
 	// This reads the package's files from the store.
-	if out := must("backup", "create", file+"2", "--with-files", "--recipient", backupPublic); !strings.Contains(out, "\nfiles of     package shop:1\n") {
-		t.Errorf("a backup after the restore printed:\n%swant the files of package shop:1", out)
+	if out := must("backup", "create", file+"2", "--with-files", "--recipient", backupPublic); !strings.Contains(out, "\nfiles of     package shop 1.0\n") {
+		t.Errorf("a backup after the restore printed:\n%swant the files of package shop 1.0", out)
 	}
 }
 

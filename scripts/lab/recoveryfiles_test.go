@@ -32,7 +32,7 @@ func TestRecoveryWithFiles(t *testing.T) {
 	}
 
 	d.on(0, 0, "install -d -m 700 /root/backups && fleet backup inspect /media/acme.backup --identity /media/backup.key").
-		Has("(?m)^files of +package shop:1$")
+		Has("(?m)^files of +package shop 1.0$")
 	d.on(0, 0, restore+withRoot+" && fleet agent --service")
 	d.on(0, 0, "rm -r /root/.config/fleet; fleet operator add ada --new /root/ada --admin --root-key "+lab.RootKey+" && fleet login --key-file /root/ada")
 	d.on(0, 0, "fleet node rm host2 host3 --yes && fleet activation create --limit 3 --token-file /root/new-token")

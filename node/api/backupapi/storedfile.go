@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"fleet/node/api/apicall"
-	"fleet/node/cluster/backup"
 	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -29,7 +28,7 @@ func (h *Handlers) sendStoredFile(ctx context.Context, c *apicall.Call, req *fle
 		return fleet.Errorf(fleet.NotFound, "no definition that is backed up has this list of files")
 	}
 	set := sets[i]
-	c.SetTarget(backup.SetName(set))
+	c.SetTarget(set.Title)
 
 	from := h.Files.From(set.Stores).For(set.Type)
 	if digest != set.Manifest {
@@ -38,7 +37,7 @@ func (h *Handlers) sendStoredFile(ctx context.Context, c *apicall.Call, req *fle
 			return err
 		}
 		if !slices.ContainsFunc(manifest.Files, func(e fileset.Entry) bool { return e.SHA256 == req.File }) {
-			return fleet.Errorf(fleet.NotFound, "%s has no such file", backup.SetName(set))
+			return fleet.Errorf(fleet.NotFound, "%s has no such file", set.Title)
 		}
 	}
 

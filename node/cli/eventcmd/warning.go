@@ -1,8 +1,8 @@
 package eventcmd
 
 import (
-	"context"
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"

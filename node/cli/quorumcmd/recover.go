@@ -201,6 +201,9 @@ func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *i
 			display.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", display.EscapeCell(file.Path))
+		if done.TimeReset != nil {
+			fmt.Fprintln(w, "then   create a new backup, and delete those that are dated in the future")
+		}
 		if done.AutomationPaused {
 			fmt.Fprintln(w, "last   fleet backup resume")
 		}

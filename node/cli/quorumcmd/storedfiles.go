@@ -60,7 +60,7 @@ func warnOfMissingFiles(env *cmdenv.Env, b *backup.Backup) {
 	missing := map[string][]string{} // by type
 	for _, set := range filestore.Sets(b.State()) {
 		if !b.HasSet(set) {
-			missing[set.Type] = append(missing[set.Type], backup.SetName(set))
+			missing[set.Type] = append(missing[set.Type], set.Title)
 		}
 	}
 

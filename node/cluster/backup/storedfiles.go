@@ -23,7 +23,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/fileset"
 	"fleet/node/system/digestfile"
 )
@@ -43,9 +42,6 @@ type FileSource func(ctx context.Context, set rpc.StoredSet, file fleet.Digest, 
 
 // FileSaver stores a file from a backup.
 type FileSaver func(f fileset.File, content io.Reader) error
-
-// SetName names a set in messages, such as "package shop:2".
-func SetName(set rpc.StoredSet) string { return definition.Of(set.Type).Noun + " " + set.Name }
 
 // HasSet reports whether the backup has all files of a set.
 func (b *Backup) HasSet(set rpc.StoredSet) bool { return b.files[set.Manifest] }
@@ -75,7 +71,7 @@ func (w *Writer) StoredFiles(ctx context.Context, b *Backup, sets []rpc.StoredSe
 			return "", err
 		}
 
-		omitted = append(omitted, SetName(set))
+		omitted = append(omitted, set.Title)
 		if firstCause == nil {
 			firstCause = err
 		}

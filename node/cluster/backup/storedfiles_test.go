@@ -55,7 +55,7 @@ func (s *testStore) addSet(name string, contents ...string) {
 
 	manifest := fileset.NewManifest(entries).Encode()
 	s.files[fleet.Sum(manifest)] = string(manifest)
-	s.sets = append(s.sets, rpc.StoredSet{Type: fleet.PackageType, Name: name, Manifest: fleet.Sum(manifest)})
+	s.sets = append(s.sets, rpc.StoredSet{Type: fleet.PackageType, Name: name, Title: "package " + name, Manifest: fleet.Sum(manifest)})
 }
 
 func (s *testStore) copyFile(_ context.Context, _ rpc.StoredSet, file fleet.Digest, to io.Writer) error {

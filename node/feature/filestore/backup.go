@@ -27,7 +27,7 @@ func SetsToBackUp(store *state.Store) []rpc.StoredSet {
 func StoreAgain(typ string) string {
 	switch typ {
 	case fleet.PackageType:
-		return "store that version again with fleet package put"
+		return "store it again with fleet package put and its original folder"
 	case fleet.HardeningContentType:
 		return "store it again with fleet hardening content put"
 	case fleet.AdvisoriesType:

@@ -49,7 +49,13 @@ func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) 
 	for _, v := range distributor.KeptVersions(d, store.PackageVersionsInUse(d)) {
 		name := fmt.Sprint(d.Name, ":", v.N)
 		onlyThisVersion := &fleet.Definition{Type: d.Type, Name: name, Versions: []fleet.DefinitionVersion{v}}
-		all = append(all, setOf(store, onlyThisVersion))
+		set := setOf(store, onlyThisVersion)
+
+		// People know a version by its own name, and could mistake its number for one.
+		if p, err := distributor.Parse(store.DefinedContent(v.Content)); err == nil {
+			set.Title = fmt.Sprint("package ", d.Name, " ", p.Spec.Version)
+		}
+		all = append(all, set)
 	}
 	return all
 }
@@ -57,7 +63,7 @@ func packageSets(store *state.Store, d *fleet.Definition) (all []rpc.StoredSet) 
 // setOf returns the set of a definition's last version. It includes the former stores, from which
 // a new store can fetch the files.
 func setOf(store *state.Store, d *fleet.Definition) rpc.StoredSet {
-	set := rpc.StoredSet{Type: d.Type, Name: d.Name}
+	set := rpc.StoredSet{Type: d.Type, Name: d.Name, Title: definition.Of(d.Type).Noun + " " + d.Name}
 	for _, v := range d.Versions {
 		var files fleet.FileSet
 		_ = json.Unmarshal(store.DefinedContent(v.Content), &files) //nolint:errcheck // the leader has validated it
@@ -152,7 +158,7 @@ func (r *Registry) updateWarnings(ctx context.Context, wasIncomplete map[setCopy
 			key := setCopy{set: setKey(set), host: v.InstanceId}
 			incomplete[key] = true
 			if wasIncomplete[key] {
-				names = append(names, definition.Of(set.Type).Noun+" "+set.Name)
+				names = append(names, set.Title)
 			}
 		}
 		if len(names) > 0 {
@@ -178,7 +184,7 @@ func (r *Registry) FleetWarnings() []fleet.Warning {
 	for _, set := range Sets(store) {
 		// Only a snapshot can be given more stores. Other sets are always on the voters.
 		if len(set.Stores) == 1 && set.Type == fleet.SnapshotType {
-			single = append(single, definition.Of(set.Type).Noun+" "+set.Name)
+			single = append(single, set.Title)
 		}
 	}
 	if len(single) > 0 && len(store.Nodes()) > 1 {

@@ -109,7 +109,7 @@ func (s *step) download(ctx context.Context, v *version, file fileset.File) erro
 	archive := s.folder(v) + ".zip"
 	err := s.files.From(s.host.Voters()).Download(ctx, file, archive)
 	if fleet.KindOf(err) == fleet.NotFound {
-		return errors.New("no voter has it: store the version again with fleet package put")
+		return errors.New("no voter has it: store the version again with fleet package put, then use fleet state run")
 	}
 	if err != nil {
 		return err

@@ -82,7 +82,7 @@ type Info struct {
 	AuditTrail   bool   `json:"AuditTrail,omitempty"`
 	AuditProblem string `json:"AuditProblem,omitempty"` // only from Create: why the trail is incomplete
 
-	// These name the definitions whose stored files the backup has and lacks, such as "package shop:2".
+	// These name the definitions whose stored files the backup has and lacks, such as "package shop 1.0".
 	FilesIncluded    []string `json:"FilesIncluded,omitempty"`
 	FilesNotIncluded []string `json:"FilesNotIncluded,omitempty"`
 	FilesProblem     string   `json:"FilesProblem,omitempty"` // only from Create: why requested files are missing

@@ -15,9 +15,9 @@ import (
 func (info *Info) listFiles(b *backup.Backup) {
 	for _, set := range filestore.Sets(b.State()) {
 		if b.HasSet(set) {
-			info.FilesIncluded = append(info.FilesIncluded, backup.SetName(set))
+			info.FilesIncluded = append(info.FilesIncluded, set.Title)
 		} else {
-			info.FilesNotIncluded = append(info.FilesNotIncluded, backup.SetName(set))
+			info.FilesNotIncluded = append(info.FilesNotIncluded, set.Title)
 		}
 	}
 }

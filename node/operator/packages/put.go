@@ -174,7 +174,8 @@ func (u *Uploaded) findExisting(s Source, earlier []Version) error {
 		} else if v.Version == u.Version {
 			return fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName",
 				"%s already has a version %s, with a different manifest", s.Name, u.Version).
-				WithHint("change the version in %s, or --version if the folder has no manifest", distributor.ManifestName)
+				WithHint("change the version in %s, or --version if the folder has no manifest; "+
+					"to restore lost files, use the folder that this version was stored from", distributor.ManifestName)
 		}
 	}
 	return nil

@@ -9,6 +9,9 @@ type StoredSet struct {
 	Manifest fleet.Digest   `msgpack:"m"`
 	Stores   []fleet.NodeID `msgpack:"s"`
 	Former   []fleet.NodeID `msgpack:"f,omitempty"` // hosts that were its stores, and may still have the files
+
+	// Title names the set in messages, such as "package shop 1.0". It is not sent to other hosts.
+	Title string `msgpack:"-"`
 }
 
 // StoredSetsResponse lists all stored files that definitions name.

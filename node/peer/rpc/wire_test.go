@@ -255,7 +255,7 @@ func TestEveryFieldHasASample(t *testing.T) {
 			}
 			if s, ok := spec.Type.(*ast.StructType); ok {
 				for _, f := range s.Fields.List {
-					if f.Tag == nil || !strings.Contains(f.Tag.Value, "msgpack") {
+					if f.Tag == nil || !strings.Contains(f.Tag.Value, "msgpack") || strings.Contains(f.Tag.Value, `msgpack:"-"`) {
 						continue
 					}
 					for _, id := range f.Names {

@@ -249,7 +249,7 @@ var (
 		"{type} {name} does not work: {cause}", "fix the cause, or remove it: fleet {command} rm {name}")
 	StoredFilesMissing = define("StoredFilesMissing", Problem, "A store host lacks its copy of stored files",
 		"{host} has no complete copy of {definitions}: {cause}",
-		"repair the host, or move a snapshot: fleet snapshot set NAME --store SET; if no store has a file, import or put it again")
+		"if no store has a file, put or import it again; otherwise repair the host, or move a snapshot: fleet snapshot set NAME --store SET")
 	StoredOnce = define("StoredOnce", Notice, "Stored files have only one copy",
 		"only one host stores {definitions}", "name two or more: fleet snapshot set NAME --store SET")
 	SupportEnded = define("SupportEnded", Problem, "The host's operating system is no longer supported",
@@ -263,7 +263,7 @@ var (
 		"fleet time is {duration} ahead of the clock of {host}, and does not catch up: "+
 			"new records are dated that far ahead, and permissions that end on a date expire that much early",
 		"if that host's clock is wrong, set it (chronyc makestep); "+
-			"otherwise stop fleet on all voters, and run on one: fleet quorum recover --reset-time --root-key FILE --dry-run")
+			"otherwise stop fleet on all voters, the leader last, and run there: fleet quorum recover --reset-time --root-key FILE --dry-run")
 	TranscriptDropped = define("TranscriptDropped", Problem, "A session transcript is incomplete",
 		"the transcript of session {session} is incomplete (lines dropped: {count}): {cause}", "check the syslog daemon on this host")
 	TriggerRateLimited = define("TriggerRateLimited", Problem, "A runbook skipped events",
