@@ -65,6 +65,9 @@ func (q *queryRun) readConditions(tables []*table) {
 	}
 
 	byName := q.columnsByName(tables, reads)
+	if q.judgesWholeFleet() && byName["node"] == nil { // other queries can list thousands of hosts
+		byName["node"] = []viewColumn{hostName}
+	}
 	names := map[string]bool{"labels": true}
 	for name := range byName {
 		names[name] = true
@@ -79,9 +82,21 @@ func (q *queryRun) readConditions(tables []*table) {
 			column, found = q.inheritedColumn(c, byName[c.column])
 		}
 		if found {
-			q.conditions = append(q.conditions, condition{c, column, q.constants(c.others)})
+			q.conditions = append(q.conditions, plainLikeAsEqual(condition{c, column, q.constants(c.others)}))
 		}
 	}
+}
+
+// plainLikeAsEqual turns a LIKE without wildcards into the = that it amounts to. Labels and lower() are
+// exceptions, because with them only LIKE ignores case. A * is left to whyNoPattern.
+func plainLikeAsEqual(c condition) condition {
+	if c.test != likeTest || len(c.values) != 1 || c.label != "" || c.function != "" {
+		return c
+	}
+	if pattern, isText := c.values[0].value.(string); isText && !strings.ContainsAny(pattern, "%_*") {
+		c.test = equalTest
+	}
+	return c
 }
 
 // columnsByName returns the columns that the query reads, by their lowercase names. A column that is

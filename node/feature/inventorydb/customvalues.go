@@ -49,27 +49,32 @@ func (q *queryRun) addCustomTypes() error {
 			ctx.ResultValue(args[0])
 		}
 	}
-	byValue := func(x, y []byte) int {
-		a, b := boundedText(x), boundedText(y)
-		wholeA, errA := strconv.ParseInt(a, 10, 64)
-		wholeB, errB := strconv.ParseInt(b, 10, 64)
-		if errA == nil && errB == nil {
-			return cmp.Compare(wholeA, wholeB)
-		}
-
-		numberA, okA := parseNumber(a)
-		numberB, okB := parseNumber(b)
-		if okA && okB {
-			return cmp.Compare(numberA, numberB)
-		}
-		return strings.Compare(strings.ToLower(a), strings.ToLower(b))
-	}
+	byValue := func(x, y []byte) int { return compareByValue(boundedText(x), boundedText(y)) }
 
 	return errors.Join(
 		q.db.CreateFunction("typed_value", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, typedValue),
 		q.db.CreateCollation("NUMBER", byValue),
 	)
 }
+
+// compareByValue is the order of the collation NUMBER.
+func compareByValue(a, b string) int {
+	wholeA, errA := strconv.ParseInt(a, 10, 64)
+	wholeB, errB := strconv.ParseInt(b, 10, 64)
+	if errA == nil && errB == nil {
+		return cmp.Compare(wholeA, wholeB)
+	}
+
+	numberA, okA := parseNumber(a)
+	numberB, okB := parseNumber(b)
+	if okA && okB {
+		return cmp.Compare(numberA, numberB)
+	}
+	return compareText(a, b)
+}
+
+// compareText is the order of a text column, which ignores case.
+func compareText(a, b string) int { return strings.Compare(strings.ToLower(a), strings.ToLower(b)) }
 
 // typedExpressions returns the SQL that replaces each custom column that must not compare as text.
 func (q *queryRun) typedExpressions() map[operand]string {

@@ -6,6 +6,7 @@ package inventorydb
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -28,12 +29,14 @@ func (q *queryRun) whyNoMatch(c condition, v constant) (string, error) {
 		return fmt.Sprintf("a comparison of %s with NULL is never true: use IS NULL or IS NOT NULL", c.attribute), nil
 	case v.value == nil:
 		return "", nil // see invalidTimes
+	case c.custom && c.test == orderTest && !unquotedDate.MatchString(v.sql):
+		return q.whyMisordered(c, v)
 	case c.function == "coalesce", c.function == "ifnull":
 		return "", nil // the value can be the default
 	case c.label != "":
 		return q.whyNoLabel(c, v), nil
 	case c.test == likeTest:
-		return whyNoPattern(c, text), nil
+		return q.whyNoPattern(c, text)
 	case c.test == equalTest && isText && text == "":
 		return fmt.Sprintf("%s is never '', because an empty value is NULL: use IS NULL", c.attribute), nil
 	case isText && text == "":
@@ -82,14 +85,26 @@ func whyNoTime(c condition, v constant) string {
 }
 
 // nameColumns are the columns whose values never have the wildcard *.
-var nameColumns = []string{"application.name", "service.name", "file.name", "file.path", "user.name", "cve.package", "cve.cve"}
+var nameColumns = []string{"application.name", "service.name", "user.name", "cve.package", "cve.cve"}
+
+// pathColumns are the columns with the name or path of a file, which can contain any character.
+var pathColumns = []string{"file.name", "file.path", "file.installeddir", "certificate.path", "mount.path"}
 
 // whyNoPattern checks a pattern of LIKE.
-func whyNoPattern(c condition, pattern string) string {
-	if slices.Contains(nameColumns, c.key()) && strings.Contains(pattern, "*") {
-		return fmt.Sprintf("* is not a wildcard in LIKE '%.60s': use %%", pattern)
+func (q *queryRun) whyNoPattern(c condition, pattern string) (string, error) {
+	isName := slices.Contains(nameColumns, c.key()) || slices.Contains(pathColumns, c.key())
+	if isName && strings.Contains(pattern, "*") {
+		return fmt.Sprintf("* is not a wildcard in LIKE '%.60s': use %%", pattern), nil
 	}
-	return ""
+	if pattern == "" || strings.Contains(pattern, "%") || usualEndings[c.key()] == "" {
+		return "", nil
+	}
+
+	// The _ in node_exporter is a wildcard, but does not stand for a missing ending.
+	if match, err := q.storedValue(c, sqlite3.QuoteIdentifier(c.attribute)+" LIKE ?", pattern); match != "" || err != nil {
+		return "", err
+	}
+	return q.whyIncomplete(c, pattern)
 }
 
 // columnValues lists all values of the columns that have only a few. A value that a collector gains
@@ -125,17 +140,22 @@ var usualEndings = map[string]string{
 
 // whyNotStored checks text that a column must equal against what the hosts have reported.
 func (q *queryRun) whyNotStored(c condition, text string) (string, error) {
-	if slices.Contains(nameColumns, c.key()) && strings.ContainsAny(text, "*%") && c.table != "file" {
-		return fmt.Sprintf("= and IN have no wildcards, so %s is never '%.60s': use LIKE with %%", c.attribute, text), nil
-	}
+	noWildcards := fmt.Sprintf("= and IN have no wildcards, so %s is never '%.60s': use LIKE with %%", c.attribute, text)
+	isPath := slices.Contains(pathColumns, c.key())
 
 	switch key := c.key(); {
+	case slices.Contains(nameColumns, key) && strings.ContainsAny(text, "*%"):
+		return noWildcards, nil
+	case isPath && strings.ContainsAny(text, "*%?"):
+		return q.unlessStored(c, text, noWildcards)
+	case isPath && text != "/" && strings.HasSuffix(text, "/"):
+		return q.unlessStored(c, text, fmt.Sprintf("%s never ends with a slash: write '%s'", c.attribute, path.Clean(text)))
+	case c.custom:
+		return q.whyOtherBoolean(c, text)
 	case key == "certificate.path" && !inventory.SearchesForCertificate(text):
 		return q.unlessStored(c, text, "hosts do not search for certificates in "+text)
 	case key == "mount.filesystem" && strings.EqualFold(text, "tmpfs"), key == "mount.path" && text == "/dev/shm":
 		return q.unlessStored(c, text, "the table mount has only persistent file systems, so it does not list "+text)
-	case key == "application.name":
-		return q.whySourceName(c, text)
 	case usualEndings[key] != "":
 		return q.whyIncomplete(c, text)
 	}
@@ -189,23 +209,6 @@ func (q *queryRun) whyIncomplete(c condition, text string) (string, error) {
 		return "", nil
 	}
 	return q.unlessStored(c, text, fmt.Sprintf("no host has the %s.%s '%.60s': did you mean '%.60s'?", c.table, c.attribute, text, complete))
-}
-
-// whySourceName checks whether a query for old versions names a source package, as advisories do.
-func (q *queryRun) whySourceName(c condition, name string) (string, error) {
-	comparesVersion := func(other condition) bool { return packageColumns[other.key()] != "" && other.test == orderTest }
-	if !slices.ContainsFunc(q.conditions, comparesVersion) {
-		return "", nil
-	}
-	if same, err := q.storedValue(c, "Name = ?", name); same != "" || err != nil {
-		return "", err
-	}
-
-	binary, err := q.storedValue(c, "Source = ?", name)
-	if binary == "" || err != nil {
-		return "", err
-	}
-	return fmt.Sprintf("no host has a package named '%.60s', but %.60s is built from that source: use Source = '%.60[1]s'", name, binary), nil
 }
 
 // testedTexts returns the texts that the query compares with the column "table.column".

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // A mistake is a part of a query that can keep it from finding hosts.
@@ -28,12 +29,12 @@ const (
 
 // findMistakes checks the conditions of the query. The authorizer must be off.
 func (q *queryRun) findMistakes() ([]mistake, error) {
-	mistakes := slices.Concat(q.invalidTimes(), q.contradictions())
+	mistakes := slices.Concat(q.invalidTimes(), q.contradictions(), q.emptyRanges())
 
 	// In "Status = 'failed' OR Status = 'dead'", the first value still finds hosts.
 	canMatch := map[string]bool{}
 	var subjects []string // of the mistakes in unmatched
-	var unmatched []mistake
+	var unmatched, advice []mistake
 	checked := 0
 
 	for _, c := range q.conditions {
@@ -51,6 +52,13 @@ func (q *queryRun) findMistakes() ([]mistake, error) {
 			switch {
 			case why == "":
 				canMatch[subject] = canMatch[subject] || c.test == equalTest || c.test == likeTest
+				text, err := q.adviceOnName(c, v)
+				if err != nil {
+					return nil, err
+				}
+				if text != "" {
+					advice = append(advice, mistake{text, false})
+				}
 			case c.test == orderTest, c.test == unequalTest && v.value == nil:
 				mistakes = append(mistakes, mistake{why, true})
 			default:
@@ -64,7 +72,7 @@ func (q *queryRun) findMistakes() ([]mistake, error) {
 		m.blinding = m.blinding && !canMatch[subjects[i]]
 		mistakes = append(mistakes, m)
 	}
-	return mistakes, nil
+	return append(mistakes, advice...), nil
 }
 
 // reportMistakes adds warnings to a result. If the caller judges every host by it, as for a compliance
@@ -116,6 +124,34 @@ func (q *queryRun) invalidTimes() (mistakes []mistake) {
 		}
 		if invalid {
 			mistakes = append(mistakes, mistake{fmt.Sprintf("%.100s is not a valid time: %s", q.text(call), advice), true})
+		}
+	}
+	return mistakes
+}
+
+// emptyRanges finds conditions such as "AgeHours BETWEEN 48 AND 24".
+func (q *queryRun) emptyRanges() (mistakes []mistake) {
+	for _, c := range q.conditions {
+		if !q.tokens.is(c.after, "between") || len(c.values) != 2 || c.label != "" || q.choosesOrder(c) {
+			continue
+		}
+		low, high := c.values[0], c.values[1]
+		if low.value == nil || high.value == nil {
+			continue // see whyNoMatch
+		}
+
+		order := compareText
+		switch {
+		case low.isNumber() && high.isNumber(), c.kind == inventoryspec.Digits:
+			order = compareByValue
+		case c.key() == "kernel.release":
+			order = compareKernels
+		case !c.custom && versionAttribute.MatchString(c.attribute):
+			order = compareVersions
+		}
+		if order(fmt.Sprint(low.value), fmt.Sprint(high.value)) > 0 {
+			const text = "%s is never between %.60s and %.60s: write the lower bound first, and numbers without quotes"
+			mistakes = append(mistakes, mistake{fmt.Sprintf(text, c.attribute, low.sql, high.sql), true})
 		}
 	}
 	return mistakes

@@ -55,7 +55,7 @@ func (h *quorumHost) judge(t *testing.T, f *Facts, rule string) (verdicts string
 }
 
 // brokenFleet has the hosts a and b, which both have a failed service, an old package, a full disk, a
-// certificate that is about to expire and a file that anyone can write.
+// certificate that is about to expire, a file that anyone can write and an old, unencrypted backup.
 func brokenFleet(t *testing.T) (*quorumHost, *Facts) {
 	h := newQuorumHost(t)
 	h.now = time.Now() // must match SQLite's datetime('now')
@@ -63,10 +63,12 @@ func brokenFleet(t *testing.T) (*quorumHost, *Facts) {
 	tomorrow := h.now.Add(24 * time.Hour).UTC().Format(time.RFC3339)
 	for _, name := range []string{"a", "b"} {
 		h.tell(t, f, name, map[string]inventoryspec.Content{
-			"AWS:Application":         tableOf("Name|Source|Version|Manager", "openssh-server|openssh|9.2|dpkg"),
-			"AWS:File":                tableOf("Path|Mode", "/etc/shadow|0666"),
+			"AWS:Application":         tableOf("Name|Source|Version|Manager", "openssh-server|openssh|9.2|dpkg", "libcups2|cups|2.4.2|dpkg"),
+			"AWS:File":                tableOf("Path|InstalledDir|Mode", "/etc/shadow|/etc|0666", "/etc/app/100%.conf|/etc/app|0666"),
 			"AWS:InstanceInformation": tableOf("PlatformName|PlatformVersion", "Debian GNU/Linux|11.9"),
 			"AWS:Service":             tableOf("Name|Status", "fleet.service|Running", "shop.service|Failed", "data.mount|Failed"),
+			"Custom:Backup":           tableOf("AgeHours|Ver|Agent|Tool|Load|Day|Encrypted|Tested", "120|1.9|1.4|1.9.2|0.8|20251201|false|no"),
+			"Fleet:FilePattern":       tableOf("Pattern", "/etc/shadow", "/etc/app/*.conf"),
 			"Fleet:Certificate":       tableOf("Path|NotAfter", "/etc/ssl/a.pem|"+tomorrow),
 			"Fleet:Mount":             tableOf("Path|UsedPercent", "/|97"),
 			"Fleet:User":              tableOf("Name|Password", "guest|none"),
@@ -103,13 +105,31 @@ func TestRulesThatCannotMatch(t *testing.T) {
 		"user WHERE shell = NULL":                                                "use IS NULL",
 		"application WHERE name LIKE 'openssh*'":                                 "not a wildcard",
 		"application WHERE name = 'openssh%'":                                    "no wildcards",
-		"application WHERE name = 'openssh' AND version < '9.8'":                 "use Source = 'openssh'",
 		"instance WHERE PlatformName = 'Debian'":                                 "'Debian GNU/Linux'",
 		"instance WHERE PlatformVersion = '11'":                                  "'11.9'",
 		"node WHERE labels->>'role' = 'Web'":                                     "did you mean 'web'",
 		"node WHERE labels->>'Role' = 'web'":                                     "did you mean 'role'",
 		"node WHERE labels->'role' = 'web'":                                      "use labels->>'role'",
 		"node WHERE labels->>'tier' < 2":                                         "labels are text",
+		"file WHERE path = '/etc/app/*.conf' AND mode <> '0644'":                 "no wildcards",
+		"file WHERE name = '%.conf'":                                             "no wildcards",
+		"file WHERE InstalledDir = '/etc/app/' AND mode <> '0644'":               "write '/etc/app'",
+		"mount WHERE path = '/var/'":                                             "write '/var'",
+		"custom_backup WHERE AgeHours > '96'":                                    "remove the quotes",
+		"custom_backup WHERE coalesce(AgeHours, 0) > '96'":                       "remove the quotes",
+		"custom_backup WHERE Ver < '1.10'":                                       "'1.10' COLLATE DEB",
+		"custom_backup WHERE Ver < 1.10":                                         "'1.10' COLLATE DEB",
+		"custom_backup WHERE Agent < '1.10'":                                     "'1.10' COLLATE DEB",
+		"custom_backup WHERE Tool < 1.12":                                        "'1.12' COLLATE DEB",
+		"custom_backup WHERE Encrypted = 'no'":                                   "true or false",
+		"custom_backup WHERE Tested = 'false'":                                   "yes or no",
+		"custom_backup WHERE AgeHours BETWEEN 480 AND 24":                        "lower bound first",
+		"mount WHERE UsedPercent BETWEEN '100' AND '90'":                         "lower bound first",
+		"application WHERE version BETWEEN '9.10' AND '9.1'":                     "lower bound first",
+		"certificate WHERE NotAfter BETWEEN date('now', '+9 days') AND date()":   "lower bound first",
+		"service WHERE name LIKE 'shop' AND status = 'failed'":                   "did you mean 'shop.service'",
+		"service WHERE name LIKE 'node_exporter'":                                "did you mean 'node_exporter.service'",
+		"service WHERE status LIKE 'dead'":                                       "is never 'dead'",
 		"mount WHERE UsedPercent > 90 LIMIT 0":                                   "LIMIT 0",
 		"mount WHERE UsedPercent > 90 LIMIT 5 OFFSET 2":                          "LIMIT 5 OFFSET 2",
 		"(SELECT node, UsedPercent FROM mount LIMIT 1) WHERE UsedPercent > 99.9": "LIMIT 1",
@@ -159,6 +179,28 @@ func TestHarmlessMistakes(t *testing.T) {
 	}
 }
 
+// Each rule names something that no host has. That can be a typing error, but also a host that has yet
+// to join or a package that is not installed, so the hosts stay compliant.
+func TestAbsentNamesOnlyWarn(t *testing.T) {
+	h, f := brokenFleet(t)
+
+	for rule, wantWarning := range map[string]string{
+		"service WHERE labels->>'rol' = 'web' AND status = 'failed'":      "no host has the label 'rol'",
+		"service WHERE labels->>'rol' != 'db' AND status = 'failed'":      "no host has the label 'rol'",
+		"service WHERE labels->>'role' = 'bd' AND status = 'failed'":      "no host has the label role=bd",
+		"service s WHERE s.node = 'hots4' AND status = 'failed'":          "no host is named 'hots4'",
+		"node WHERE labels->>'rol' = 'web' AND labels->>'backup' IS NULL": "no host has the label 'rol'",
+		"application WHERE name = 'cups' AND version < '2.4.11'":          "use Source = 'cups'",
+		"application WHERE name = 'openssh' AND version < '9.8'":          "use Source = 'openssh'",
+	} {
+		verdicts, warnings := h.judge(t, f, "SELECT node FROM "+rule)
+
+		if verdicts != "" || len(warnings) != 1 || !strings.Contains(warnings[0], wantWarning) {
+			t.Errorf("%s: got %q with the warnings %q, want compliant hosts and only %q", rule, verdicts, warnings, wantWarning)
+		}
+	}
+}
+
 // Sound rules get no warnings and no unknown hosts, whether or not they find anything.
 func TestSoundRules(t *testing.T) {
 	h, f := brokenFleet(t)
@@ -188,6 +230,20 @@ func TestSoundRules(t *testing.T) {
 		"SELECT node FROM user u WHERE name NOT IN (SELECT Path FROM file WHERE node_id = u.node_id)",
 		"SELECT node FROM user WHERE (node, name) NOT IN (SELECT node, Path FROM file)",
 		"SELECT node FROM file WHERE path = '/etc/shadow' AND mode != '0640'",
+		"SELECT node FROM file WHERE path = '/etc/app/100%.conf' OR InstalledDir = '/etc/app' OR path LIKE '/etc/app/%.conf'",
+		"SELECT node FROM file WHERE mode LIKE '___7'",
+		"SELECT node FROM mount WHERE path = '/' AND UsedPercent BETWEEN 97 AND 97",
+		"SELECT node FROM application WHERE version BETWEEN '9.9' AND '9.10'",
+		"SELECT node FROM instance WHERE PlatformVersion BETWEEN '9' AND '10'",
+		"SELECT node FROM service WHERE name LIKE 'shop.service' OR name LIKE 'shop_service' OR lower(status) LIKE 'Failed'",
+		"SELECT node FROM custom_backup WHERE Load > 0.75 OR Load < 0.10 OR Day < '20260101' OR Ver < 2 OR Tool < '2.0'",
+		"SELECT node FROM custom_backup WHERE AgeHours BETWEEN 24 AND 480 AND Ver BETWEEN '1.9' AND '1.10' COLLATE DEB",
+		"SELECT node FROM custom_backup WHERE Encrypted IN ('no', 'false') OR Tested = 'yes' OR Tested = 'error'",
+		"SELECT node FROM service WHERE node IN ('A', 'b') AND node != 'gone' AND labels->>'role' = 'web'",
+		"SELECT node FROM service WHERE labels->>'exempt' IS NOT 'yes' AND labels->>'role' != 'db' AND labels->>'skip' IS NULL",
+		"SELECT node FROM service WHERE labels->>'exempt' != 'yes' OR labels->>'exempt' IS NULL",
+		"SELECT node FROM node WHERE labels->>'quarantine' = 'yes'",
+		"SELECT node FROM custom_backup WHERE AgeHours > 7.5 * 24",
 	} {
 		verdicts, warnings := h.judge(t, f, rule)
 
@@ -218,7 +274,7 @@ func TestSuggestionsStayInScope(t *testing.T) {
 	web := []fleet.NodeID{fleet.NodeIDOf(h.keys["a"].Public()), fleet.NodeIDOf(h.keys["b"].Public())}
 	h.scope = &Scope{Host: func(id fleet.NodeID) bool { return slices.Contains(web, id) }}
 
-	verdicts, warnings := h.judge(t, f, "SELECT node FROM instance WHERE PlatformName = 'Secret' OR labels->>'secret' = 'x'")
+	verdicts, warnings := h.judge(t, f, "SELECT node FROM instance WHERE PlatformName = 'Secret' OR labels->>'secret' = 'x' OR node IN ('db1', 'db2')")
 
 	if verdicts != "" || len(warnings) > 0 {
 		t.Errorf("got %q with the warnings %q, want neither", verdicts, warnings)
@@ -248,6 +304,7 @@ func TestCustomValuesCompareByType(t *testing.T) {
 		"custom_backup WHERE Encrypted IS NOT TRUE",
 		"custom_backup WHERE NOT Encrypted",
 		"custom_backup WHERE Load IN (10.5, 11)",
+		"custom_backup WHERE Load > '9.10' COLLATE DEB", // as the warning about versions advises
 
 		// These worked as text.
 		"custom_backup WHERE Encrypted = 'FALSE'",
