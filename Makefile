@@ -160,6 +160,10 @@ test: ## the quick tier, without root; skips packages that passed unchanged (TES
 test-cpu: ## the CPU time of each quick test of one package (PACKAGE=./node/api)
 	@$(GOTEST) each $(or $(PACKAGE),$(error specify a package, such as PACKAGE=./node/api)) $(TESTFLAGS)
 
+.PHONY: coverage
+coverage: ## the statements that the quick tier runs, across packages, in bin/coverage.txt (PACKAGES=./node/api selects the tests)
+	@$(GOTEST) coverage $(TESTFLAGS) $(or $(PACKAGES),./gossip/... ./node/... ./raftfsm/...)
+
 .PHONY: test-all
 test-all: ## the jobs that .ci/run leaves out and that have not passed at this commit (root; hours; JOBS="long lab-1" selects some)
 	@. .ci/env && scripts/jobs.sh run $(JOBS)

@@ -6,6 +6,7 @@
 #   gotest.sh only FLAG-OR-PACKAGE...        the given tests
 #   gotest.sh race FLAG-OR-PACKAGE...        the same under the race detector
 #   gotest.sh each PACKAGE [FLAG...]         each quick test in its own process, for its CPU time
+#   gotest.sh coverage FLAG-OR-PACKAGE...    the given quick tests, and what they reach in every package
 #
 #   TEST_CACHE=0   "quick" ignores Go's test cache, as the other modes always do
 #   SHARD=2/3      "only" and "race" run the second of three parts of the selected tests
@@ -122,6 +123,24 @@ each_test() {
 	done | sort -rn
 }
 
+# coverage FLAG-OR-PACKAGE... writes one profile of the product, whichever package's test reached it.
+coverage() {
+	local product status=0
+	product=$("$go" list ./gossip/... ./node/... ./raftfsm/... | grep -vE 'test$|/(systemtest/.*|sim|memnet|testcheck|example)$' | paste -sd , -)
+
+	# -coverprofile would repeat every statement of the product for each package. Instead, all tests
+	# and their child processes write to one directory. Some children run as another account.
+	mkdir -m 777 "$work/counters"
+	"$go" test "${flags[@]}" -count=1 -short -coverpkg "$product" -exec "env 'GOCOVERDIR=$work/counters'" "$@" \
+		-args -test.gocoverdir="$work/counters" </dev/null | sed 's/\tcoverage: .*//' || status=1
+
+	mkdir -p bin
+	"$go" tool covdata textfmt -i "$work/counters" -o bin/coverage.out
+	"$go" tool cover -func bin/coverage.out >bin/coverage.txt
+	awk 'END { print $NF " of the statements ran; see bin/coverage.txt" }' bin/coverage.txt
+	return $status
+}
+
 case $mode in
 quick)
 	# The packages already keep every core busy. More threads in each would only add
@@ -162,8 +181,11 @@ race)
 each)
 	each_test "$@"
 	;;
+coverage)
+	coverage "$@"
+	;;
 *)
-	echo "usage: gotest.sh quick|long|only|race|each [FLAG...]" >&2
+	echo "usage: gotest.sh quick|long|only|race|each|coverage [FLAG...]" >&2
 	exit 64
 	;;
 esac

@@ -39,7 +39,10 @@ func TestMain(m *testing.M) {
 	}
 	fleet := func() {
 		if len(os.Args) == 2 && os.Args[1] == workerCommand {
-			log.Fatal(serveCommands(main))
+			if err := serveCommands(main); err != nil {
+				log.Fatal(err)
+			}
+			os.Exit(0)
 		}
 		os.Exit(main(os.Args))
 	}

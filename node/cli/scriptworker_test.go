@@ -41,7 +41,7 @@ type commandResult struct {
 	Stdout, Stderr string
 }
 
-// serveCommands is a worker's main function. It runs one command at a time.
+// serveCommands is a worker's main function. It runs one command at a time, until its input ends.
 func serveCommands(main func(args []string) int) error {
 	requests := gob.NewDecoder(os.Stdin)
 	results := gob.NewEncoder(os.Stdout)
@@ -49,7 +49,11 @@ func serveCommands(main func(args []string) int) error {
 
 	for {
 		var request commandRequest
-		if err := requests.Decode(&request); err != nil {
+		err := requests.Decode(&request)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 
@@ -104,6 +108,7 @@ func capture(stream **os.File) (finish func() string, _ error) {
 
 type worker struct {
 	cmd      *exec.Cmd
+	stdin    io.Closer
 	requests *gob.Encoder
 	results  *gob.Decoder
 }
@@ -123,7 +128,7 @@ func startWorker() (*worker, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	return &worker{cmd: cmd, requests: gob.NewEncoder(in), results: gob.NewDecoder(out)}, nil
+	return &worker{cmd: cmd, stdin: in, requests: gob.NewEncoder(in), results: gob.NewDecoder(out)}, nil
 }
 
 func (w *worker) run(request commandRequest) (result commandResult, _ error) {
@@ -134,7 +139,13 @@ func (w *worker) run(request commandRequest) (result commandResult, _ error) {
 	return result, err
 }
 
+// stop lets an idle worker exit by itself, because only then does it write its coverage data.
 func (w *worker) stop() {
+	w.stdin.Close()
+	w.cmd.Wait()
+}
+
+func (w *worker) kill() {
 	w.cmd.Process.Kill()
 	w.cmd.Wait()
 }
@@ -181,7 +192,7 @@ func (p *workerPool) run(request commandRequest) (commandResult, error) {
 
 	result, err := w.run(request)
 	if err != nil {
-		w.stop()
+		w.kill()
 		return commandResult{}, fmt.Errorf("the worker ended; does the command need its own process? %w", err)
 	}
 
