@@ -90,6 +90,9 @@ func (w *world) activation(limit int64, life time.Duration, addrs ...string) ide
 	w.t.Helper()
 	w.nonce++
 	code := identity.NewCodeWithFloor(w.floor)
+	if w.floor == (identity.TrustFloor{}) { // the token of an earlier release has only random bytes
+		code = must[identity.Code](w.t)(identity.NewCode())
+	}
 	public := code.Key().Public()
 	now := time.Now()
 	request := must[[]byte](w.t)(json.Marshal(entry.CreateActivationV1{

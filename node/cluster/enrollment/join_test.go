@@ -425,6 +425,7 @@ func checkJoined(t *testing.T, w *world, o JoinOptions, r *JoinResult) {
 
 func TestJoinRefused(t *testing.T) {
 	const at = "10.0.0.1:7790"
+	newRootPin := string(fleet.IDOf(fleet.PublicKey{1}))
 	for _, tc := range []struct {
 		name string
 		set  func(t *testing.T, w *world) identity.JoinToken
@@ -462,6 +463,22 @@ func TestJoinRefused(t *testing.T) {
 			w.net.Host("10.0.0.5")
 			return token
 		}, fleet.Unauthenticated, "belongs to another fleet (root fingerprint", "addresses in the join token"},
+		{"a token for another root key", func(_ *testing.T, w *world) identity.JoinToken {
+			token := w.activation(1, time.Hour, at)
+			token.RootPin = newRootPin
+			return token
+		}, fleet.Expired, "not for the fleet's current root key", "activation create"},
+		{"a voter that has only the replaced root key, and claims the new one", func(_ *testing.T, w *world) identity.JoinToken {
+			w.quorumHostAt("10.0.0.2", func(c *ServerConfig) {
+				issuing := must[*Issuing](w.t)(w.issuing())
+				issuing.RootPin = newRootPin
+				c.Issuing = func() (*Issuing, error) { return issuing, nil }
+			})
+			w.floor = identity.TrustFloor{} // as from an earlier release, so only the pin protects the host
+			token := w.activation(1, time.Hour, "10.0.0.2:7790")
+			token.RootPin = newRootPin
+			return token
+		}, fleet.Unauthenticated, "under the root key of the join token", ""},
 		{"nobody there", func(_ *testing.T, w *world) identity.JoinToken {
 			w.net.Host("10.0.0.4")
 			return w.activation(1, time.Hour, "10.0.0.4:7790")

@@ -52,3 +52,17 @@ func restoreWithEmptyFile(t *testing.T, name string) {
 		t.Errorf("got %v, with the hint %q", err, hint)
 	}
 }
+
+// Anyone can sign a backup. If the fleet never knew the signer's key, a restore needs --force.
+func TestRestoreRefusesAnUnknownSigner(t *testing.T) {
+	f := newLostFleet(t)
+	f.backup.Signature.Key = fleet.PublicKey{1}
+	r := newBlindRecovery(t, f)
+
+	_, err := r.restore(0)
+	testcheck.Error(t, err, fleet.Denied, "did not belong to any operator or voter")
+
+	r.force = true
+	_, err = r.restore(0)
+	testcheck.NoError(t, err)
+}

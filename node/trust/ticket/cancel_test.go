@@ -173,3 +173,17 @@ func FuzzParseSignedCancel(f *testing.F) {
 		}
 	})
 }
+
+// A cancel with one target too many is not signed, because no host could parse it.
+func TestCancelOfTooManyTargets(t *testing.T) {
+	indexes := make([]uint32, MaxCancelled+1)
+	for i := range indexes {
+		indexes[i] = uint32(i)
+	}
+	c := testCancel(indexes...)
+	c.Targets = uint32(len(indexes))
+
+	if signed := SignCancel(testKey(11), c); signed != nil {
+		t.Errorf("got %d signed bytes, want none", len(signed))
+	}
+}
