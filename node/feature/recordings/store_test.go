@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
@@ -41,4 +42,34 @@ func TestIndexSkipsZeroedPart(t *testing.T) {
 	if len(page.Sessions) != 1 {
 		t.Errorf("sessions: %+v", page.Sessions)
 	}
+}
+
+// The index has a file for each day. A sweep removes it on the day after its retention has ended.
+func TestIndexRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // the date must not change during the test
+		k := storeIn(t.TempDir())
+		fileOf := func(age time.Duration, suffix string) string {
+			return time.Now().Add(-age).UTC().Format(time.DateOnly) + suffix
+		}
+		wantKept := map[string]bool{
+			fileOf(retention[shortTerm], shortTerm):     true,
+			fileOf(retention[shortTerm]+day, shortTerm): false,
+			fileOf(retention[longTerm], longTerm):       true,
+			fileOf(retention[longTerm]+day, longTerm):   false,
+			fileOf(2*Retention, ".year.v2"):             true, // a newer release wrote it
+			fileOf(2*Retention, ".txt"):                 true,
+		}
+		testcheck.NoError(t, os.MkdirAll(k.index.dir(), 0o700))
+		for name := range wantKept {
+			testcheck.NoError(t, os.WriteFile(filepath.Join(k.index.dir(), name), nil, 0o600))
+		}
+
+		testcheck.NoError(t, k.index.sweep())
+
+		for name, want := range wantKept {
+			if _, err := os.Stat(filepath.Join(k.index.dir(), name)); (err == nil) != want {
+				t.Errorf("%s: got %v, want kept to be %t", name, err, want)
+			}
+		}
+	})
 }

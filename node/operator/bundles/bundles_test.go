@@ -145,3 +145,24 @@ func FuzzParseManifest(f *testing.F) {
 		}
 	})
 }
+
+// A folder is reused for the next bundle. Only the files of the earlier bundle are removed from it.
+func TestPruneRemovesOnlyEarlierFiles(t *testing.T) {
+	current, earlier := itemOf("package/a.all 2"), itemOf("package/a.all 1")
+	f := writeBundle(t, current, earlier)
+	f.Files = []Item{current}
+
+	notes := filepath.Join(f.Dir, filesDir, "notes.txt")
+	testcheck.NoError(t, os.WriteFile(notes, nil, 0o644))
+	folderWithDigestName := filepath.Join(f.Dir, filesDir, itemOf("other").SHA256)
+	testcheck.NoError(t, os.Mkdir(folderWithDigestName, 0o755))
+
+	testcheck.NoError(t, f.prune())
+
+	wantKept := map[string]bool{f.path(&current.Entry): true, f.path(&earlier.Entry): false, notes: true, folderWithDigestName: true}
+	for path, want := range wantKept {
+		if _, err := os.Stat(path); (err == nil) != want {
+			t.Errorf("%s: got %v, want kept to be %t", path, err, want)
+		}
+	}
+}
