@@ -18,9 +18,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// An association's runbook has continued after a step failed on web1, which SSM calls a success.
-func TestToleratedFailureIsNotInSync(t *testing.T) {
-	w := newTeams(t)
+// ranRunbook stores the association "booked", whose runbook has ended with a status on web1. An
+// incomplete run has only failures that the runbook tolerates.
+func (w *teams) ranRunbook(status fleet.ExecutionStatus) {
 	stored := w.define(fleet.RunbookType, "book", []byte(`{"schemaVersion": "0.3", "parameters": {"Host": {"type": "String"}},
 		"mainSteps": [{"name": "wait", "action": "aws:pause"}]}`))
 	w.define(fleet.AssociationType, "booked", []byte(`{"Mode": "ssm", "Runbook": "book", "TargetParameter": "Host",
@@ -32,16 +32,31 @@ func TestToleratedFailureIsNotInSync(t *testing.T) {
 		rollout.Steps = []fleet.ExecutionStep{{Status: fleet.ExecutionSuccess, Children: &fleet.Children{Count: 1}}}
 		txn.PutExecution(&rollout)
 		txn.PutExecution(&state.Execution{Created: 9000, Execution: fleet.Execution{
-			ID: fleet.ChildID(rollout.ID, 0, 0), Type: fleet.RunbookType, Name: "book", Status: fleet.ExecutionIncomplete, Tolerated: true,
+			ID: fleet.ChildID(rollout.ID, 0, 0), Type: fleet.RunbookType, Name: "book", Status: status, Tolerated: status == fleet.ExecutionIncomplete,
 			Run: &fleet.Run{Parent: rollout.ID, Target: string(nodeID(web1))},
 		}})
 	})
+}
+
+// An association's runbook has continued after a step failed on web1, which SSM calls a success.
+func TestToleratedFailureIsNotInSync(t *testing.T) {
+	w := newTeams(t)
+	w.ranRunbook(fleet.ExecutionIncomplete)
 
 	v := w.association("booked")
 
 	if n := v.Hosts; n.InSync != 0 || n.Failed != 1 || n.Tolerated != 1 {
 		t.Errorf("got %+v (%s), want one tolerated failure and no host in sync", n, v.Problem)
 	}
+}
+
+// The rollout of an association has passed, although its runbook failed on web1.
+func TestFailedRunbookIsNotInSync(t *testing.T) {
+	w := newTeams(t)
+
+	w.ranRunbook(fleet.ExecutionFailed)
+
+	w.wantOnWeb1("booked", fleet.SyncFailed, "did not succeed")
 }
 
 // Two hosts run an hourly association. It fails on web1, which then stops being a target and forgets its runs.

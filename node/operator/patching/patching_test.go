@@ -56,3 +56,26 @@ func TestPatchSums(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// A package is partly installed. An installation wants it only if the host's plan upgrades it.
+func TestFailedPatchIsWantedOnlyIfPlanned(t *testing.T) {
+	failed := patchspec.Patch{Name: "nginx", Version: "1", Offered: "2", State: patchspec.Failed}
+
+	tests := []struct {
+		name string
+		plan *patchspec.Plan
+		want int
+	}{
+		{"the plan upgrades it", &patchspec.Plan{Steps: []patchspec.Step{{Name: "nginx", To: "2"}}}, 1},
+		{"the plan upgrades another package", &patchspec.Plan{Steps: []patchspec.Step{{Name: "curl", To: "2"}}}, 0},
+		{"there is no plan", nil, 0},
+	}
+	for _, tt := range tests {
+		report := &patchspec.Report{Patches: []patchspec.Patch{failed}, Plan: tt.plan}
+		set := &Set{Hosts: map[fleet.NodeID]*Host{"a": {Name: "a", Report: report}}}
+
+		if got := len(set.Wanted()); got != tt.want {
+			t.Errorf("%s: %d patches are wanted, want %d", tt.name, got, tt.want)
+		}
+	}
+}

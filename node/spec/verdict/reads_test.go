@@ -20,6 +20,15 @@ func TestReadIdentifiesVersion(t *testing.T) {
 	}
 }
 
+// A read that lacks one of its parts identifies no version, so it must not be taken for one.
+func TestIncompleteReadIsInvalid(t *testing.T) {
+	for _, text := range []string{"=1@2", "/a=@2", "/a=1", "/a=1@yesterday", "/a=1@2 /b"} {
+		if reads, err := ParseReads(text); err == nil {
+			t.Errorf("ParseReads(%q) = %v, want an error", text, reads)
+		}
+	}
+}
+
 // Whatever ParseReads accepts survives another round trip.
 func FuzzParseReads(f *testing.F) {
 	for _, seed := range []string{"", "/a=1@2 b:prod=3@4", "/a=1", "=1@2", "/a=4294967296@1"} {
