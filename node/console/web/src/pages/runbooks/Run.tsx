@@ -68,8 +68,8 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         command={["runbook", "stop", ID]}
         onDone={onDone}
       >
-        The running command and child runs are cancelled. If the current step has onCancel, that step runs next.
-        A rollback that has started finishes first.
+        The running command and child runs are cancelled. If the current step has onCancel, that step runs next. A rollback that
+        has started finishes first.
       </ActionButton>
     </>
   );
