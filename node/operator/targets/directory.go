@@ -62,7 +62,7 @@ func newDirectory(ctx context.Context, api *client.Client, access *Access, opera
 
 	d := &Directory{
 		all:       all,
-		target:    func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) },
+		target:    func(name string) (*fleet.TargetView, error) { return findGroup(ctx, api, name) },
 		access:    access,
 		operation: operation,
 	}
@@ -169,6 +169,9 @@ func CheckSet(set string) error {
 // checkGroupName is a lookup for @name that only validates the name, and returns no members.
 func checkGroupName(name string) ([]string, error) {
 	if name == everyNode {
+		return nil, nil
+	}
+	if isOnlyInventoryGroup(name) {
 		return nil, nil
 	}
 	_, err := fleet.ParseTargetName(name)

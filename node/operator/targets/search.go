@@ -49,7 +49,7 @@ func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) 
 // a name, address or label value. IDs match by their beginning. Double quotes keep spaces
 // in a word. Unlike Resolve, Search only notes names that no host has.
 func Search(ctx context.Context, api *client.Client, nodes []fleet.NodeView, text string) (_ []fleet.NodeView, notes []string, _ error) {
-	d := &Directory{all: nodes, target: func(name string) (*fleet.TargetView, error) { return FindSaved(ctx, api, name) }}
+	d := &Directory{all: nodes, target: func(name string) (*fleet.TargetView, error) { return findGroup(ctx, api, name) }}
 	found, err := d.search(text)
 	return found, d.notes, err
 }

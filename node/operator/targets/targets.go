@@ -169,7 +169,7 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 		return false, nil // another kind of node set, such as web1 or @web,@db
 	}
 
-	t, err := FindSaved(ctx, api, name)
+	t, err := findGroup(ctx, api, name)
 	if err != nil {
 		return false, err
 	}

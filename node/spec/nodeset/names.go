@@ -78,6 +78,8 @@ func (p *parser) checkText(text string, pos int) error {
 		switch {
 		case isDigit(c), c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c == '-', c == '.':
 			continue
+		case c == '_' && p.inGroup: // as in the groups of Ansible
+			continue
 		case strings.IndexByte(space, c) >= 0:
 			return p.fail(pos+i, "a name cannot contain spaces").WithHint("separate names with commas: a,b[1-3]")
 		case c == ']':

@@ -124,6 +124,8 @@ type parser struct {
 	max    int
 	budget int // remaining number of names that operands may expand to
 	fleet  Fleet
+
+	inGroup bool // the text is a name after @
 }
 
 func (p *parser) fail(pos int, format string, args ...any) *fleet.Error {
@@ -194,7 +196,10 @@ func (p *parser) parseGroup(start int) ([]string, error) {
 		return nil, p.fail(start, "missing saved target name after @").WithHint("list them with: fleet target ls")
 	default:
 		var err error
-		if groups, err = p.parseNames(noOperator, p.pos); err != nil {
+		p.inGroup = true
+		groups, err = p.parseNames(noOperator, p.pos)
+		p.inGroup = false
+		if err != nil {
 			return nil, err
 		}
 	}
