@@ -92,7 +92,7 @@ var (
 
 	// Packages that may open sockets. node/system/service notifies and queries systemd,
 	// node/system/process asks it for a scope, and node/cluster/metrics serves Prometheus.
-	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api/localapi", "node/api/client", "node/feature/paramendpoint", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/console", "node/gateway", "node/gateway/awsrun", "node/gateway/awsservices"}
+	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api/localapi", "node/api/client", "node/feature/paramendpoint", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/system/openssh", "node/console", "node/gateway", "node/gateway/awsrun", "node/gateway/awsservices"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )

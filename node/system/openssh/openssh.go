@@ -7,11 +7,14 @@ package openssh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -30,8 +33,7 @@ var (
 		"-oControlMaster=no", "-oControlPersist=no",
 	}
 
-	// BatchMode is set because many ssh processes cannot share one terminal for their prompts.
-	defaultArgs = []string{"-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=15"}
+	defaultArgs = []string{"-oConnectTimeout=20", "-oServerAliveInterval=15"}
 )
 
 // A Destination describes how to log in to a host.
@@ -39,6 +41,8 @@ type Destination struct {
 	Host    string   // a name, an address, or an alias from the ssh configuration
 	Args    []string // options for ssh
 	Program string   // the client; empty selects the ssh in PATH
+
+	Password Password // optional
 
 	ForwardAgent     bool // let the host use the user's agent
 	DelegateKerberos bool // give the host the user's Kerberos tickets
@@ -61,6 +65,15 @@ func (d Destination) finalFlags() []string {
 	return []string{agent, kerberos, noX11, noTerminal}
 }
 
+// promptArgs returns the options that keep ssh from prompting on the terminal, which many ssh
+// processes cannot share. With a password, an askpass program gets the prompts.
+func (d Destination) promptArgs() []string {
+	if d.Password.Text == "" {
+		return []string{"-oBatchMode=yes"}
+	}
+	return []string{"-oBatchMode=no", "-oNumberOfPasswordPrompts=1"}
+}
+
 // command returns an ssh process that is killed when ctx ends.
 func (d Destination) command(ctx context.Context, remoteCommand ...string) *exec.Cmd {
 	program := d.Program
@@ -68,7 +81,7 @@ func (d Destination) command(ctx context.Context, remoteCommand ...string) *exec
 		program = "ssh"
 	}
 
-	args := slices.Concat(requiredArgs, d.Args, defaultArgs, d.finalFlags(), []string{"--", d.Host}, remoteCommand)
+	args := slices.Concat(requiredArgs, d.Args, d.promptArgs(), defaultArgs, d.finalFlags(), []string{"--", d.Host}, remoteCommand)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.WaitDelay = outputDelay
 	return cmd
@@ -85,7 +98,7 @@ func (d Destination) Dial(ctx context.Context, _, address string) (net.Conn, err
 	cmd := d.command(ctx)
 	callerEnd, sshEnd := net.Pipe()
 	cmd.Stdout = sshEnd
-	stdin, err := start(cmd)
+	stdin, prompts, err := d.start(cmd)
 	if err != nil {
 		kill()
 		return nil, err
@@ -97,19 +110,48 @@ func (d Destination) Dial(ctx context.Context, _, address string) (net.Conn, err
 	}()
 	go func() {
 		_ = cmd.Wait() // the caller sees the end of the stream
+		prompts.close()
 		sshEnd.Close()
 	}()
 	return callerEnd, nil
 }
 
-// start starts ssh, and returns its stdin.
-func start(cmd *exec.Cmd) (io.WriteCloser, error) {
-	stdin, err := cmd.StdinPipe()
+// start starts ssh. The caller must close prompts, which is nil if there is no password.
+func (d Destination) start(cmd *exec.Cmd) (stdin io.WriteCloser, prompts *passwordServer, err error) {
+	if strings.ContainsAny(d.Password.Text, "\r\n") {
+		return nil, nil, errors.New("the ssh password has more than one line")
+	}
+	if d.Password.Text != "" {
+		prompts, err = listenForPrompts(d.Password.Text)
+		if err != nil {
+			return nil, nil, err
+		}
+		cmd.Env = append(os.Environ(), prompts.environment(d.Password.Askpass)...)
+	}
+
+	stdin, err = cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
 	if err != nil {
-		return nil, err
+		prompts.close()
+		return nil, nil, fmt.Errorf("start the ssh client: %w", err)
 	}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start the ssh client: %w", err)
+
+	if prompts != nil {
+		go prompts.serve(cmd.Process.Pid)
 	}
-	return stdin, nil
+	return stdin, prompts, nil
+}
+
+// HostName returns the name or address for which an alias stands in the user's ssh configuration. It
+// returns the alias itself if there is no such entry, or no ssh.
+func HostName(ctx context.Context, alias string) string {
+	settings, _ := exec.CommandContext(ctx, "ssh", "-G", "--", alias).Output() // prints them without connecting
+	for line := range strings.Lines(string(settings)) {
+		if name, found := strings.CutPrefix(line, "hostname "); found {
+			return strings.TrimSpace(name)
+		}
+	}
+	return alias
 }

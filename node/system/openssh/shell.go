@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -32,9 +33,8 @@ const becomeRoot = `{
 }
 `
 
-// Errors of OpenRootShell.
+// Errors of OpenRootShell, besides a LoginError.
 var (
-	ErrLogin          = errors.New("cannot log in")
 	ErrSudo           = errors.New("cannot become root")
 	ErrPasswordNeeded = errors.New("sudo needs a password")
 	ErrPasswordWrong  = errors.New("sudo rejected the password")
@@ -47,6 +47,8 @@ var (
 // reading ahead into a password or a file. Each script is enclosed in braces, so one that is cut
 // off by a lost connection does not run at all.
 type Shell struct {
+	Address netip.Addr // the host's end of the connection; invalid if its sshd does not report that
+
 	stdin  io.WriteCloser
 	output *io.PipeReader // stdout and stderr, of both ssh and the host
 	lines  *bufio.Scanner // reads output
@@ -67,7 +69,8 @@ func (e *ExitError) Error() string {
 }
 
 // OpenRootShell logs in, and uses sudo unless the account is root. It sends the password only if
-// sudo asks for it, and only once. The shell outlives ctx, and the caller must close it.
+// sudo asks for it, and only once. If there is none, sudo gets the ssh password, provided that the
+// host has already seen that. The shell outlives ctx, and the caller must close it.
 func (d Destination) OpenRootShell(ctx context.Context, sudoPassword string) (*Shell, error) {
 	if strings.ContainsAny(sudoPassword, "\r\n") {
 		return nil, errors.New("the sudo password has more than one line")
@@ -78,17 +81,26 @@ func (d Destination) OpenRootShell(ctx context.Context, sudoPassword string) (*S
 	cmd := d.command(lifetime, "exec /bin/sh")
 	cmd.Stdout = writer
 	cmd.Stderr = writer
-	stdin, err := start(cmd)
+	stdin, prompts, err := d.start(cmd)
 	if err != nil {
 		kill()
 		return nil, err
 	}
+	defer prompts.close()
 	go func() {
 		_ = cmd.Wait()     // the output explains a failure better than the exit code
 		_ = writer.Close() // never fails
 	}()
 
 	s := &Shell{stdin: stdin, output: reader, lines: bufio.NewScanner(reader), kill: kill}
+	if err := s.awaitLogin(ctx, prompts); err != nil {
+		s.Close()
+		return nil, err
+	}
+
+	if sudoPassword == "" && prompts.wasUsed() {
+		sudoPassword = d.Password.Text
+	}
 	if err := s.elevate(ctx, sudoPassword); err != nil {
 		s.Close()
 		return nil, err
@@ -96,12 +108,24 @@ func (d Destination) OpenRootShell(ctx context.Context, sudoPassword string) (*S
 	return s, nil
 }
 
-func (s *Shell) elevate(ctx context.Context, password string) error {
-	// Wait for the login first, to tell a failure of ssh from one of sudo.
-	if _, err := s.Run(ctx, "true"); err != nil {
-		return fmt.Errorf("%w: %w", ErrLogin, err)
+// awaitLogin runs a first script, which tells a failure of ssh from one of sudo.
+func (s *Shell) awaitLogin(ctx context.Context, prompts *passwordServer) error {
+	output, err := s.Run(ctx, `echo "$SSH_CONNECTION"`)
+	if closed, ok := errors.AsType[closedError](err); ok {
+		return prompts.explain(explainLogin(closed.output))
+	}
+	if err != nil {
+		return fmt.Errorf("cannot log in: %w", err)
 	}
 
+	// The output ends with the client's address and port, and then the server's. Banners can precede it.
+	if fields := strings.Fields(output); len(fields) >= 4 {
+		s.Address, _ = netip.ParseAddr(fields[len(fields)-2])
+	}
+	return nil
+}
+
+func (s *Shell) elevate(ctx context.Context, password string) error {
 	_, status, err := s.exchange(ctx, strings.NewReader(becomeRoot))
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrSudo, err)
@@ -188,18 +212,21 @@ func readStatus(lines *bufio.Scanner) (output, status string, _ error) {
 	if err := lines.Err(); err != nil {
 		return "", "", fmt.Errorf("read from ssh: %w", err)
 	}
-	return "", "", closedError(text.String())
+	return "", "", closedError{text.String()}
 }
 
-// closedError explains why ssh exited. The reason comes last, after any banners.
-func closedError(output string) error {
-	output = strings.TrimSpace(output)
+// A closedError reports that ssh has exited.
+type closedError struct{ output string }
+
+// Error returns the end of the output, where the reason follows any banners.
+func (e closedError) Error() string {
+	output := strings.TrimSpace(e.output)
 	if output == "" {
-		return errors.New("the ssh connection was closed")
+		return "the ssh connection was closed"
 	}
 	lines := strings.Split(output, "\n")
 	last := lines[max(0, len(lines)-reasonLines):]
-	return errors.New(strings.Join(last, "\n"))
+	return strings.Join(last, "\n")
 }
 
 // Close ends the shell, and gives it a few seconds to run its exit trap.
