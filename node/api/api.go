@@ -124,6 +124,9 @@ type Config struct {
 	Control Control
 	RPC     *rpc.Client // calls hosts with this host's quorum identity
 
+	// Appoint commits the appointment of an operator that the root key has signed.
+	Appoint func(ctx context.Context, request, proof []byte) ([]byte, error)
+
 	// Binary returns the digest of the running binary. It may be nil.
 	Binary func() fleet.Digest
 

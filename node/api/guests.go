@@ -3,6 +3,7 @@ package api
 // This file serves guests: clients that have no credential yet, because they are logging in through
 // single sign-on. See client.Guest. A guest does not use HTTP. The voter sends a welcome and the signed
 // list of voters, and then answers one call, which lists the identity providers or finishes a login.
+// The holder of the root key is a guest too, and calls to add an operator.
 
 import (
 	"context"
@@ -12,12 +13,14 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
+	"fleet/raftfsm/entry"
 )
 
 // SignOn is implemented by ssologin.Service.
@@ -47,7 +50,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 		return fleet.Errorf(fleet.Unavailable, "this voter has no state yet")
 	}
 
-	welcome := client.Welcome{OK: true, Quorum: s.voterAddresses(store)}
+	welcome := client.Welcome{OK: true, Time: s.cfg.FleetTime().UnixNano(), Quorum: s.voterAddresses(store)}
 	if err := wire.WriteFrame(conn, wire.MustMarshal(welcome)); err != nil {
 		return err
 	}
@@ -99,6 +102,10 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 
 	ctx, cancel := context.WithTimeout(ctx, client.GuestTimeout)
 	defer cancel()
+	if call.Appoint != nil {
+		answer, err := s.appointGuest(ctx, conn, call.Appoint)
+		return answer, nil, err
+	}
 	if call.Finish == nil {
 		return s.cfg.SignOn.Providers(ctx, call.Challenge, call.Discover)
 	}
@@ -108,4 +115,22 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 	}
 	answer, err := json.Marshal(result)
 	return answer, nil, err
+}
+
+// appointGuest passes on a request that the root key has signed. The signature alone authorizes it, and
+// the leader verifies that before it writes to the log.
+func (s *Server) appointGuest(ctx context.Context, conn *authConn, req *fleet.AppointOperatorRequest) ([]byte, error) {
+	answer, err := s.cfg.Appoint(statewriter.WithSource(ctx, conn.RemoteAddr().String()), req.Request, req.Proof)
+
+	kind := fleet.KindOf(err)
+	if (kind == fleet.Denied || kind == fleet.Unauthenticated) && s.cfg.Notes != nil {
+		s.cfg.Notes.Add(fleet.Activity{
+			Kind:    fleet.AuditDenial,
+			Action:  entry.KindAppointOperator.Operation(),
+			Outcome: fleet.OutcomeDenied,
+			Address: conn.RemoteAddr().String(),
+			Detail:  map[string]string{"Error": apicall.ErrorCode(err), "ClaimedOperator": fleet.RootOperator},
+		})
+	}
+	return answer, err
 }

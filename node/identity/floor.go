@@ -33,6 +33,11 @@ func (t *Trust) Floor() TrustFloor {
 	return TrustFloor{Epoch: t.Epoch, Version: t.Version, RootPin: t.Succession.Pin()}
 }
 
+// Floor returns the floor of the newest trust.json that the file knows of.
+func (f *RootKeyFile) Floor() TrustFloor {
+	return TrustFloor{Epoch: max(f.Epoch, FirstTrustFloor.Epoch), Version: max(f.TrustShown, FirstTrustFloor.Version), RootPin: f.Succession.Pin()}
+}
+
 // IsZero reports whether there is no floor.
 func (f TrustFloor) IsZero() bool { return f == TrustFloor{} }
 

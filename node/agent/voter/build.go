@@ -238,6 +238,7 @@ func (v *Voter) buildServers() {
 		CheckAudit: v.checkAudit,
 		TestSink:   v.notifier.Test,
 		SignOn:     signOn,
+		Appoint:    v.Control.Appoint,
 		RPC:        v.Member.RPC,
 		AskFrom:    v.cfg.AskFrom,
 		Lost:       v.LostAfter(),

@@ -7,6 +7,8 @@ package client
 // FinishLogin then trades the provider's authorization code for a lease: temporary permissions for
 // the user's key. Before each call, the guest checks the host against trust.json, the signed list
 // of voters.
+//
+// Someone who has the root key needs only one call, Appoint, which makes them an operator.
 
 import (
 	"cmp"
@@ -38,11 +40,13 @@ const (
 // UnparsableGuestCall is how every release rejects a GuestCall with an unknown field.
 const UnparsableGuestCall = "cannot parse the login request"
 
-// GuestCall has either Finish, or a Challenge that asks for the providers. It is sent as JSON.
+// GuestCall has Finish, Appoint, or a Challenge that asks for the providers. It is sent as JSON.
 type GuestCall struct {
 	Challenge []byte                    `json:"Challenge,omitempty"`
 	Discover  string                    `json:"Discover,omitempty"` // the provider whose AuthURL is needed
 	Finish    *fleet.FinishLoginRequest `json:"Finish,omitempty"`
+
+	Appoint *fleet.AppointOperatorRequest `json:"Appoint,omitempty"` // voters before release 0.6.0 reject it
 
 	ClientAddress string `json:"ClientAddress,omitempty"` // as in AddressHeader; voters before release 0.4.0 reject it
 }
@@ -63,7 +67,8 @@ type Guest struct {
 	id     fleet.ID
 
 	mu        sync.Mutex
-	addresses []string // most recently successful first
+	addresses []string      // most recently successful first
+	ahead     time.Duration // fleet time minus the local clock, as the last voter claimed
 }
 
 // NewGuest returns a guest of a fleet. Of opts, it uses Addresses, Dial, Now, the fields about
@@ -125,6 +130,28 @@ func (g *Guest) FinishLogin(ctx context.Context, req *fleet.FinishLoginRequest) 
 		err = g.call(ctx, GuestCall{Finish: req}, read)
 	}
 	return result, err
+}
+
+// appointOnHost is the way to add an operator where Guest.Appoint cannot.
+const appointOnHost = "copy the root key to a host, and run there: fleet operator add NAME --new FILE --admin --root-key KEY; " +
+	"delete that copy of the key, bring FILE here, and run: fleet login --key-file FILE"
+
+// Appoint adds an operator on the authority of the root key.
+func (g *Guest) Appoint(ctx context.Context, req *fleet.AppointOperatorRequest) error {
+	err := g.call(ctx, GuestCall{Appoint: req}, func(*GuestReply) error { return nil })
+	if e, ok := errors.AsType[*fleet.Error](err); ok && e.Message == UnparsableGuestCall {
+		return fleet.Errorf(fleet.Denied, "a login with the root key needs release 0.6.0 on the voters").WithHint(appointOnHost)
+	}
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// The request is not signed again for that time, because a single voter could have made it up.
+	if err != nil && g.ahead > ProofValid {
+		return fleet.Errorf(fleet.KindOf(err), "fleet time is %s ahead of this machine's clock: %w", g.ahead.Round(time.Second), err).
+			WithHint("correct this machine's clock; if that is right, %s", appointOnHost)
+	}
+	return err
 }
 
 // call tries each voter until one succeeds or returns a permanent error.
@@ -208,6 +235,13 @@ func (g *Guest) learnAddresses(addrs []string) {
 	g.addresses = usableAddresses(slices.Concat(g.addresses, addrs))
 }
 
+// learnTime records the fleet time that a voter reports. It is 0 before release 0.6.0.
+func (g *Guest) learnTime(reported int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.ahead = time.Unix(0, reported).Sub(g.client.opts.Now())
+}
+
 // usableAddresses returns the first maxAddresses valid addresses, without duplicates.
 func usableAddresses(candidates []string) []string {
 	var all []string
@@ -238,6 +272,7 @@ func (g *Guest) exchange(ctx context.Context, addr string, call []byte) (*GuestR
 		return nil, err
 	}
 	g.learnAddresses(w.Quorum[:min(len(w.Quorum), maxQuorum)])
+	g.learnTime(w.Time)
 
 	if err := sendFrame(conn, call, GuestTimeout+dialTimeout); err != nil {
 		return nil, err

@@ -222,7 +222,8 @@ func (l *Local) dialError(err error) error {
 	case errors.Is(err, fs.ErrNotExist), errno.Is(err, syscall.ECONNREFUSED):
 		return fleet.Errorf(fleet.Unavailable, "no agent runs on this host (no answer at %s)", l.socket).
 			WithHint("start it with fleet agent --service (or fleet agent in the foreground), or specify its socket with --socket PATH; " +
-				"on a new host, run fleet init or fleet join first; if the agent keeps failing, run fleet doctor")
+				"on a new host, run fleet init or fleet join first; if the agent keeps failing, run fleet doctor; " +
+				"to manage a fleet from here, run fleet login HOST, with --root-key FILE if you have that key")
 	case errors.Is(err, fs.ErrPermission) && runtime.GOOS == "windows":
 		return fleet.Errorf(fleet.Denied, "permission denied for the agent socket %s", l.socket).
 			WithHint("run the command in an elevated terminal")

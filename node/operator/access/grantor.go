@@ -115,6 +115,18 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	return &Grantor{template: template, add: add}, nil
 }
 
+// AppointAdministrator gives a credential all permissions, on the authority of the root key. It needs
+// neither another credential nor a local agent.
+func AppointAdministrator(ctx context.Context, guest *client.Guest, root identity.PrivateKey, cred identity.Credential, now time.Time) error {
+	public := cred.Key.Public()
+	req := fleet.PutOperatorRequest{Name: string(cred.Operator), PublicKey: public[:], May: []string{"*"}}
+	appointment, err := signAppointment(ctx, root, cred.Fleet, req, now)
+	if err != nil {
+		return err
+	}
+	return guest.Appoint(ctx, appointment)
+}
+
 // signAppointment authorizes a new operator with the root key.
 func signAppointment(ctx context.Context, root identity.PrivateKey, id fleet.ID, req fleet.PutOperatorRequest,
 	now time.Time) (*fleet.AppointOperatorRequest, error) {

@@ -122,7 +122,7 @@ func (d Dir) unknownContextError(name string, contexts []string) error {
 }
 
 const credentialHint = "run fleet login HOST (with single sign-on: fleet login --sso HOST), or select one with --credential FILE or FLEET_CREDENTIAL; " +
-	"\"fleet init\" writes one on the first host"
+	"if you have the root key, run: fleet login HOST --root-key FILE"
 
 func noCredential(format string, args ...any) error {
 	err := fleet.Errorf(fleet.Unauthenticated, format, args...).WithHint(credentialHint)

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"fleet/node/fleet"
@@ -194,8 +195,9 @@ func (d Dir) Delete(name string) error {
 		return fleet.Errorf(fleet.Conflict, "%s is a root key, not a context", d.Path(name)).WithHint("move it to offline storage")
 	}
 
-	// IsLogin reads the credential, so ask before deleting it.
+	// These read the credential, so ask before deleting it.
 	login := d.IsLogin(name)
+	cred, loadErr := identity.LoadCredential(d.Path(name))
 	if err := os.Remove(d.Path(name)); err != nil {
 		return fmt.Errorf("delete the credential: %w", err)
 	}
@@ -205,9 +207,38 @@ func (d Dir) Delete(name string) error {
 			return err
 		}
 	}
+	if !login && loadErr == nil {
+		if err := d.forgetNotices(cred.Fleet); err != nil {
+			return err
+		}
+	}
 
 	if current, _ := d.current(); current == name {
 		return d.setCurrent("")
+	}
+	return nil
+}
+
+// Purge removes the context of a fleet that no longer exists, and every other file about that fleet.
+func (d Dir) Purge(name string, id fleet.ID) error {
+	if err := d.Delete(name); err != nil {
+		return err
+	}
+	if err := d.Forget(name); err != nil {
+		return err
+	}
+
+	entries, err := os.ReadDir(string(d))
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		isAboutFleet := strings.HasPrefix(entry.Name(), ".") && strings.Contains(entry.Name(), string(id))
+		if isAboutFleet || entry.Name() == deletedPrefix+name {
+			if err := os.Remove(d.Path(entry.Name())); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

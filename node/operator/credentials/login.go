@@ -38,6 +38,8 @@ type Login struct {
 	TrustFloor identity.TrustFloor
 	Agent      *client.Local
 
+	RootKey string // the path of the root key's file, if that identifies the fleet
+
 	// OnWeakTrust is passed to the API client; see client.Options.
 	OnWeakTrust func(weakness string)
 
@@ -176,7 +178,7 @@ func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string
 		return cred.Addresses, nil
 	}
 
-	addresses, err := client.Resolve(ctx, host)
+	addresses, err := resolveHost(ctx, host)
 	cred.Addresses = MergeAddresses(addresses, cred.Addresses) // cred keeps its own if host does not resolve
 	return addresses, err
 }

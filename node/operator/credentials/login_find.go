@@ -7,13 +7,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
+	"fleet/node/system/openssh"
 	"fleet/node/transport"
 )
 
@@ -76,11 +79,29 @@ func (l Login) locate(ctx context.Context, local *client.Local, host string, pin
 	if host == "" {
 		return nil, "", l.noFleetError(statusErr)
 	}
-	addresses, err := client.Resolve(ctx, host)
+	addresses, err := resolveHost(ctx, host)
 	if err != nil {
 		return nil, "", err
 	}
-	return &Target{Fleet: pinned, Addresses: addresses}, "--fleet", nil
+	return &Target{Fleet: pinned, Addresses: addresses}, cmp.Or(l.RootKey, "--fleet"), nil
+}
+
+// resolveHost returns the addresses of HOST[:PORT]. A name without an address can be an alias in the
+// user's ssh configuration, as it was for "fleet enroll".
+func resolveHost(ctx context.Context, host string) ([]string, error) {
+	addresses, err := client.Resolve(ctx, host)
+	if err == nil {
+		return addresses, nil
+	}
+
+	alias, port, splitErr := net.SplitHostPort(host)
+	if splitErr != nil {
+		alias, port = host, strconv.Itoa(client.DefaultPort)
+	}
+	if name := openssh.HostName(ctx, alias); !strings.EqualFold(name, alias) {
+		return client.Resolve(ctx, net.JoinHostPort(name, port))
+	}
+	return nil, err
 }
 
 // targetFromAgent returns the local agent's fleet. It returns nil if the user expects another fleet,
@@ -105,6 +126,9 @@ func (l Login) noFleetError(agentErr error) error {
 	command := "fleet login"
 	if l.SSO != nil {
 		command += " --sso"
+	}
+	if l.RootKey != "" {
+		command += " --root-key " + openssh.Quote(l.RootKey)
 	}
 
 	problem := "no fleet specified"

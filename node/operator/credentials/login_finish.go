@@ -40,6 +40,11 @@ func (l Login) options(addresses []string) client.Options {
 	return opts
 }
 
+// RootGuest returns a client through which the root key adds a credential to the fleet.
+func (l Login) RootGuest(t *Target) *client.Guest {
+	return client.NewGuest(t.Fleet, l.options(t.Addresses))
+}
+
 // Try asks the fleet once whether it accepts a credential.
 func (l Login) Try(ctx context.Context, cred identity.Credential, addresses []string) (*Admission, error) {
 	api, err := client.Open(ctx, cred, l.options(addresses))
