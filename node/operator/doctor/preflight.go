@@ -70,7 +70,7 @@ func (e *examination) checkForeignFiles() {
 	if len(others) > 0 {
 		text := fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users",
 			dir, operator.Some(others))
-		e.add("data", Warning, text, "move them, or give fleet a directory of its own with --data-dir DIR")
+		e.add("data", Warning, text, "move them, or give fleet a directory of its own with --data-dir DIR, or with data-dir in fleet.yaml")
 	}
 }
 

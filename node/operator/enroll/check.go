@@ -39,10 +39,16 @@ func (e *enrollment) check(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := e.checkRoutes(ctx); err != nil {
+	var stillClosed []*host
+	if e.OpenFirewall {
+		stillClosed = e.where((*host).hasFirewall)
+	}
+	if err := e.checkRoutes(ctx, stillClosed); err != nil {
 		return err
 	}
 	for _, h := range e.remaining() {
+		h.labels = h.planLabels(h.member.Labels)
+		h.noteOtherName()
 		h.checked = true
 	}
 	e.reportWarnings()
@@ -61,7 +67,14 @@ func (e *enrollment) checkHost(ctx context.Context, h *host) error {
 	if err := h.logIn(ctx); err != nil {
 		return err
 	}
-	if err := h.survey(ctx, e.Now); err != nil {
+	sent := e.Now()
+	if err := h.survey(ctx); err != nil {
+		return err
+	}
+	if err := checkClock(h.system.clock, sent, e.Now()); err != nil {
+		return err
+	}
+	if err := h.loadRecord(ctx); err != nil {
 		return err
 	}
 	if err := h.provideBinary(ctx, e.Binaries); err != nil {
@@ -72,11 +85,21 @@ func (e *enrollment) checkHost(ctx context.Context, h *host) error {
 	}
 
 	if h.enrolled() && h.facts.Fleet != e.Credential.Fleet {
-		return fleet.Errorf(fleet.Conflict, "it belongs to another fleet: %s (%s)", h.facts.FleetName, h.facts.Fleet).
-			WithHint("to move it, first run on the host: fleet leave")
+		return otherFleetError(h.facts.FleetName, h.facts.Fleet)
+	}
+	if !e.fleetExists() && slices.Contains(e.creation.voters, h) {
+		if err := h.chooseAddress(ctx, e.New.AdvertiseSSH); err != nil {
+			return err
+		}
 	}
 	h.nodeName = h.defaultNodeName()
 	return fleet.CheckNodeName(h.nodeName)
+}
+
+func otherFleetError(name string, id fleet.ID) error {
+	return fleet.Errorf(fleet.Conflict, "it belongs to another fleet: %s (%s)", name, id).
+		WithHint("if that fleet is yours and you have lost its credential, run: fleet login HOST --root-key FILE; " +
+			"to move the host, first run on it: fleet leave")
 }
 
 // checkIdentities recognizes the fleet's members, and rejects hosts that could be mistaken for
@@ -101,8 +124,8 @@ func (h *host) findAmong(members []fleet.NodeView) error {
 		// After an interrupted join, the fleet can list a host that is not enrolled yet.
 		h.wasMember = h.enrolled()
 		h.nodeName = member.Name
-		if !hasLabels(member, h.Labels) {
-			h.warn("already a member, so its labels are not changed", "set them with fleet node label")
+		if h.wasMember {
+			h.member = member
 		}
 		return nil
 	}
@@ -112,15 +135,6 @@ func (h *host) findAmong(members []fleet.NodeView) error {
 			WithHint("if this host was reinstalled and fleet node ls shows the other as offline, first run: fleet node rm %s", h.nodeName)
 	}
 	return nil
-}
-
-func hasLabels(member fleet.NodeView, labels map[string]string) bool {
-	for key, wanted := range labels {
-		if value, found := member.Labels[key]; !found || value != wanted {
-			return false
-		}
-	}
-	return true
 }
 
 // checkUnique compares the host with the others of the run.

@@ -78,6 +78,44 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
+// Three planned voters probe each other. Only a voter that no other host reaches is at fault itself.
+func TestFirewallOfAVoterIsBlamed(t *testing.T) {
+	refused := bootstrap.Route{Refused: true, Error: "refused"}
+	dropped := bootstrap.Route{Error: "timeout"}
+
+	for _, c := range []struct {
+		what   string
+		routes [3][]bootstrap.Route // from each voter to a, b and c
+		want   [3]string
+	}{
+		{
+			what:   "c lets nothing in",
+			routes: [3][]bootstrap.Route{{refused, refused, dropped}, {refused, refused, dropped}, {refused, refused, refused}},
+			want:   [3]string{"", "", "no other host reaches this voter at c"},
+		},
+		{
+			what:   "c lets nothing out",
+			routes: [3][]bootstrap.Route{{refused, refused, refused}, {refused, refused, refused}, {dropped, dropped, refused}},
+			want:   [3]string{"", "", "cannot reach the voter at a"},
+		},
+	} {
+		check := routeCheck{addresses: []string{"a", "b", "c"}, planned: true}
+		var voters []*host
+		for i, address := range check.addresses {
+			voters = append(voters, &host{facts: bootstrap.Facts{Address: address}, routes: c.routes[i]})
+		}
+
+		check.blameVoters(voters, voters)
+
+		for i, h := range voters {
+			if !h.failed() {
+				h.Err = check.judge(h, h.routes)
+			}
+			expectError(t, c.what+": "+h.facts.Address, h.Err, c.want[i])
+		}
+	}
+}
+
 func TestClock(t *testing.T) {
 	sent := time.Unix(1_800_000_000, 0)
 	received := sent.Add(4 * time.Minute)

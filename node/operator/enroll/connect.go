@@ -3,6 +3,7 @@ package enroll
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/operator/credentials"
@@ -20,7 +21,7 @@ func (e *enrollment) connect(ctx context.Context, hosts []*host) error {
 		return directErr
 	}
 
-	for _, h := range hosts[:min(len(hosts), maxTunnelHosts)] {
+	for _, h := range e.tunnelHosts(hosts) {
 		options := e.Client
 		options.Dial = h.SSH.Dial
 		api, err := credentials.Open(ctx, e.Credential, e.CredentialPath, options, e.Observer.Note)
@@ -38,6 +39,22 @@ func (e *enrollment) connect(ctx context.Context, hosts []*host) error {
 		return nil
 	}
 	return fmt.Errorf("cannot reach the voters directly or with ssh -W: %w", directErr)
+}
+
+// tunnelHosts returns the hosts that are most likely to reach a voter. A voter reaches itself even
+// behind a firewall, and a running agent has usually reached one.
+func (e *enrollment) tunnelHosts(hosts []*host) []*host {
+	rank := func(h *host) int {
+		switch {
+		case h.removal.Voter || slices.Contains(e.Credential.Addresses, h.facts.Address):
+			return 0
+		case h.facts.Running:
+			return 1
+		}
+		return 2
+	}
+	ranked := slices.SortedStableFunc(slices.Values(hosts), func(a, b *host) int { return rank(a) - rank(b) })
+	return ranked[:min(len(ranked), maxTunnelHosts)]
 }
 
 func isUnreachable(err error) bool {

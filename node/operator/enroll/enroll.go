@@ -1,10 +1,10 @@
 // Package enroll installs fleet on hosts that the operator reaches with ssh, and joins them to an
-// existing fleet or a new one.
+// existing fleet or a new one. Unenroll removes it again.
 //
 // A run checks all hosts before it changes any. A host that fails a step is left out of the later
 // ones, and the others continue. Each run determines what is left to do from the hosts and the
-// fleet, so it can be interrupted and repeated. Only a new fleet needs a record of its own; see
-// pendingFleet.
+// fleet, so it can be interrupted and repeated. Only the creation and the removal of a fleet need a
+// record on this machine; see pendingFleet and pendingRemoval.
 package enroll
 
 import (
@@ -41,7 +41,9 @@ type Target struct {
 	SSH          openssh.Destination
 	SudoPassword string
 	Labels       map[string]string
-	Err          error // if set, the host fails with this error, and is not contacted
+	Inventory    string   // the name of the file that lists the host, if any
+	Groups       []string // the keys of the labels that come from there
+	Err          error    // if set, the host fails with this error, and is not contacted
 }
 
 // Options describes a run.
@@ -77,6 +79,9 @@ type enrollment struct {
 
 	creation *creation      // nil without Options.New
 	api      *client.Client // nil until the fleet exists
+
+	routesUnchecked bool  // a voter's firewall is still to be opened
+	otherVotersErr  error // the fleet's voters are not the planned ones, which does not stop the run
 }
 
 // CheckHostCount fails if one run cannot enroll that many hosts.
@@ -114,7 +119,7 @@ func (e *enrollment) run(ctx context.Context) error {
 	if err := e.check(ctx); err != nil {
 		return err
 	}
-	if e.DryRun || len(e.remaining()) == 0 {
+	if len(e.remaining()) == 0 || e.lacksPlannedVoter() || e.DryRun {
 		return nil
 	}
 	if failed := e.result().In(Failed); len(failed) > 0 {
@@ -122,8 +127,11 @@ func (e *enrollment) run(ctx context.Context) error {
 	}
 
 	if e.OpenFirewall {
-		if err := e.forEach(ctx, "opening the firewall of", e.where((*host).hasFirewall), openFirewall); err != nil {
+		if err := e.openFirewalls(ctx); err != nil {
 			return err
+		}
+		if e.lacksPlannedVoter() {
+			return nil
 		}
 	}
 	if !e.fleetExists() {
@@ -134,12 +142,29 @@ func (e *enrollment) run(ctx context.Context) error {
 	if err := e.joinAll(ctx); err != nil {
 		return err
 	}
+	if err := e.updateLabels(ctx); err != nil {
+		return err
+	}
 	if e.New != nil {
 		if err := e.addVoters(ctx); err != nil {
 			return err
 		}
 	}
-	return e.runTestCommand(ctx)
+	if err := e.runTestCommand(ctx); err != nil {
+		return err
+	}
+	return e.otherVotersErr
+}
+
+// openFirewalls opens fleet's port, and then checks the routes that this may have changed.
+func (e *enrollment) openFirewalls(ctx context.Context) error {
+	if err := e.forEach(ctx, "opening the firewall of", e.where((*host).hasFirewall), openFirewall); err != nil {
+		return err
+	}
+	if !e.routesUnchecked {
+		return nil
+	}
+	return e.checkRoutes(ctx, nil)
 }
 
 func (e *enrollment) fleetExists() bool { return e.creation == nil || e.creation.finished }

@@ -2,37 +2,96 @@ package enroll
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/protocol/bootstrap"
+	"fleet/node/system/openssh"
 )
 
-// firewallScripts open $port for TCP and UDP.
-var firewallScripts = map[string]string{
-	"ufw":       `ufw allow $port`,
-	"firewalld": firewalldScript,
-}
-
-// firewalldScript changes every zone that has an interface, and the default zone, which covers the
-// other interfaces. It skips zones that have only sources, because those can be block lists.
-//
-// Each rule is added twice, because reloading firewalld instead would discard the rules that other
-// programs have added at run time.
-const firewalldScript = `(
+// zonesScript lists every zone of firewalld that has an interface, and the default zone, which covers
+// the other interfaces. It skips zones that have only sources, because those can be block lists.
+const zonesScript = `(
 	set -e
-	default=$(firewall-cmd --get-default-zone)
+	firewall-cmd --get-default-zone
 	active=$(firewall-cmd --get-active-zones)
-	bound=$(echo "$active" | awk '/^[^ ]/ { zone = $1 } $1 == "interfaces:" { print zone }')
-	for zone in $default $bound; do
-		firewall-cmd --zone=$zone --add-port=$port/tcp --add-port=$port/udp --permanent
-		firewall-cmd --zone=$zone --add-port=$port/tcp --add-port=$port/udp
-	done
+	echo "$active" | awk '/^[^ ]/ { zone = $1 } $1 == "interfaces:" { print zone }'
 )`
 
-func (h *host) hasFirewall() bool { return firewallScripts[h.system.firewall] != "" }
+func (h *host) hasFirewall() bool {
+	return h.system.firewall == bootstrap.UFW || h.system.firewall == bootstrap.Firewalld
+}
+
+// firewallRules returns the rules that open fleet's port on the host.
+func (h *host) firewallRules(ctx context.Context) (rules []bootstrap.FirewallRule, _ error) {
+	rule := bootstrap.FirewallRule{Firewall: h.system.firewall, Port: h.facts.Port}
+	if rule.Firewall == bootstrap.UFW {
+		return append(rules, rule), nil
+	}
+
+	zones, err := h.run(ctx, zonesScript)
+	if err != nil {
+		return nil, err
+	}
+	for _, rule.Zone = range slices.Compact(slices.Sorted(strings.FieldsSeq(zones))) {
+		for _, rule.Protocol = range []string{"tcp", "udp"} {
+			// Each rule is added twice, because reloading firewalld instead would discard the rules that
+			// other programs have added at run time.
+			for _, rule.Permanent = range []bool{true, false} {
+				if err := rule.Check(); err != nil {
+					return nil, err
+				}
+				rules = append(rules, rule)
+			}
+		}
+	}
+	return rules, nil
+}
 
 func openFirewall(ctx context.Context, h *host) error {
-	script := fmt.Sprintf("port=%d; %s", h.facts.Port, firewallScripts[h.system.firewall])
-	if _, err := h.run(ctx, script); err != nil {
+	if err := h.addFirewallRules(ctx); err != nil {
 		return fmt.Errorf("open port %d in %s: %w", h.facts.Port, h.system.firewall, err)
 	}
 	return nil
+}
+
+// addFirewallRules adds the rules that the host lacks. It records each one first, so that "fleet
+// unenroll" finds it after an interruption too.
+func (h *host) addFirewallRules(ctx context.Context) error {
+	rules, err := h.firewallRules(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, rule := range rules {
+		exists, err := h.test(ctx, rule.QueryCommand())
+		if err != nil {
+			return err
+		}
+		if exists {
+			continue
+		}
+
+		if !slices.Contains(h.record.Firewall, rule) {
+			h.record.Firewall = append(h.record.Firewall, rule)
+			if err := h.saveRecord(ctx); err != nil {
+				return err
+			}
+		}
+		if _, err := h.run(ctx, rule.AddCommand()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// test reports whether a script succeeds. It fails only if the script could not be run.
+func (h *host) test(ctx context.Context, script string) (bool, error) {
+	_, err := h.run(ctx, script)
+	if errors.As(err, new(*openssh.ExitError)) {
+		return false, nil
+	}
+	return err == nil, err
 }

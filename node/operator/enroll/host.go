@@ -36,6 +36,14 @@ type host struct {
 	system system
 	binary string // the path on the host of the fleet binary that runs the steps
 	facts  bootstrap.Facts
+	record bootstrap.Record
+
+	member    fleet.NodeView // if wasMember
+	labels    labelPlan
+	relabeled bool // a member's labels were changed
+
+	routes  []bootstrap.Route // to the addresses of the last routeCheck
+	removal removalState      // only for Unenroll
 
 	nodeName     string // the name that it has or will get in the fleet
 	wasMember    bool   // before this run, both the host and the fleet had it as a member
@@ -54,12 +62,24 @@ func (h *host) defaultNodeName() string {
 		return h.facts.ConfiguredName
 	}
 
-	_, err := netip.ParseAddr(h.Name)
-	isAddress := err == nil
-	if isAddress || fleet.CheckNodeName(h.Name) != nil {
+	if isAddress(h.Name) || fleet.CheckNodeName(h.Name) != nil {
 		return h.facts.Hostname
 	}
 	return h.Name
+}
+
+// noteOtherName warns about a new host that does not get the name that the operator uses for it.
+func (h *host) noteOtherName() {
+	if h.wasMember || h.nodeName == h.Name || h.facts.ConfiguredName != "" || isAddress(h.Name) {
+		return
+	}
+	h.warn("it joins as "+h.nodeName+", because a name in the fleet has only letters, digits, dots and hyphens",
+		"to choose another name afterward, run: fleet node rename "+h.nodeName+" NAME")
+}
+
+func isAddress(name string) bool {
+	_, err := netip.ParseAddr(name)
+	return err == nil
 }
 
 func withTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
@@ -71,27 +91,7 @@ func (h *host) logIn(ctx context.Context) (err error) {
 	defer cancel()
 
 	h.shell, err = h.SSH.OpenRootShell(ctx, h.SudoPassword)
-	switch {
-	case errors.Is(err, openssh.ErrLogin):
-		return fleet.Errorf(fleet.Unavailable, "%w", err).
-			WithHint("ssh HOST must work without a prompt; for unknown host keys, add --ssh-option StrictHostKeyChecking=accept-new")
-	case errors.Is(err, openssh.ErrPasswordNeeded):
-		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("add --ask-sudo%s", h.agentHint())
-	case errors.Is(err, openssh.ErrSudo):
-		return fleet.Errorf(fleet.Denied, "%w", err).
-			WithHint("sudoers must let the account run /bin/sh, and must not set requiretty for it; or log in as root%s", h.agentHint())
-	case errors.Is(err, openssh.ErrPasswordWrong):
-		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("check the password%s", h.agentHint())
-	}
-	return err
-}
-
-// agentHint continues the hint for a failure of sudo, which may use pam_ssh_agent_auth.
-func (h *host) agentHint() string {
-	if h.SSH.ForwardAgent {
-		return ""
-	}
-	return "; if sudo authenticates with your ssh agent, add --forward-agent"
+	return h.withAdvice(err)
 }
 
 // run runs a script as root.
@@ -101,11 +101,15 @@ func (h *host) run(ctx context.Context, script string) (string, error) {
 	return h.shell.Run(ctx, script)
 }
 
-// runFleet runs the fleet binary. stdin can be a secret: printf is built into the shell, so it
-// becomes neither a process's argument nor a file.
+// runFleet runs the fleet binary.
 func (h *host) runFleet(ctx context.Context, args, stdin string) (string, error) {
-	command := withLock + openssh.Quote(h.binary) + " " + args
-	return h.run(ctx, "printf %s "+openssh.Quote(stdin)+" | "+command)
+	return h.run(ctx, withInput(stdin, withLock+openssh.Quote(h.binary)+" "+args))
+}
+
+// withInput returns a script that gives a command its stdin. That can be a secret: printf is built
+// into the shell, so it becomes neither a process's argument nor a file.
+func withInput(stdin, command string) string {
+	return "printf %s " + openssh.Quote(stdin) + " | " + command
 }
 
 // call runs a step of package bootstrap. The request and the response can be nil.

@@ -21,6 +21,8 @@ type NewFleet struct {
 	RootKeyPath string
 	Credentials credentials.Dir // gets a context that is named after the fleet
 
+	AdvertiseSSH bool // the voters advertise the addresses at which ssh reaches them
+
 	// NewPassphrase returns the passphrase for a new root key. If it is nil, the key has none.
 	NewPassphrase func() ([]byte, error)
 
@@ -117,5 +119,5 @@ func (c *creation) resume(ctx context.Context) (_ identity.Credential, err error
 
 func (c *creation) otherFleetError() error {
 	return fleet.Errorf(fleet.Conflict, "%s is the root key of an existing fleet, %s (%s)", c.RootKeyPath, c.rootFile.Name, c.rootFile.Fleet).
-		WithHint("name a new file with --root-key")
+		WithHint("for a new fleet, name a new file; if you have lost this fleet's credential, run: fleet login HOST --root-key %s", c.RootKeyPath)
 }

@@ -12,12 +12,17 @@ const (
 	Ready      State = "Ready"      // passed the checks of a dry run
 	Unfinished State = "Unfinished" // the run stopped first
 	Failed     State = "Failed"
+
+	Removed State = "Removed" // Unenroll has removed fleet
+	Absent  State = "Absent"  // it found nothing to remove
 )
 
 // Result is the outcome of a run.
 type Result struct {
 	Hosts  []HostResult `json:"Hosts"`
 	Voters int          `json:"Voters,omitempty"` // only for a new fleet
+
+	FleetRemoved bool `json:"FleetRemoved,omitempty"` // Unenroll has removed every member, and the credential
 }
 
 // HostResult is the outcome for one target.
@@ -28,6 +33,15 @@ type HostResult struct {
 	State      State        `json:"State"`
 	Error      string       `json:"Error,omitempty"`
 	Hint       string       `json:"Hint,omitempty"`
+
+	// LabelChanges has KEY=VALUE for each label that a member got, and KEY- for each that it lost. In
+	// a dry run, these are only planned.
+	LabelChanges []string `json:"LabelChanges,omitempty"`
+
+	// For Unenroll, these are phrases such as "the service", or paths.
+	Stops   []string `json:"Stops,omitempty"`
+	Removes []string `json:"Removes,omitempty"`
+	Keeps   []string `json:"Keeps,omitempty"`
 }
 
 // In returns the hosts that are in a state.
@@ -50,6 +64,9 @@ func (e *enrollment) result() *Result {
 		row := HostResult{Host: h.Name, Name: h.nodeName, State: e.stateOf(h)}
 		if h.enrolled() {
 			row.InstanceId = h.facts.Node
+		}
+		if h.relabeled || (e.DryRun && row.State == Member) {
+			row.LabelChanges = h.labels.texts()
 		}
 		if h.failed() {
 			row.Error = h.Err.Error()

@@ -20,52 +20,86 @@ type routeCheck struct {
 	// planned is set if the voters do not run yet. A refused connection is then the best
 	// evidence of a route that they can give.
 	planned bool
+	blamed  []string // the addresses of planned voters that have failed this check
 }
 
-func (e *enrollment) checkRoutes(ctx context.Context) error {
+// checkRoutes fails the hosts that lack a route. It skips the voters among stillClosed, whose firewalls
+// the run will open.
+func (e *enrollment) checkRoutes(ctx context.Context, stillClosed []*host) error {
 	check := routeCheck{fleet: e.Credential.Fleet, names: map[string]string{}}
 	for _, h := range e.remaining() {
 		check.names[h.facts.Address] = h.nodeName
 	}
 	if e.fleetExists() {
-		check.addresses = e.api.Quorum()
+		check.addresses = slices.Clone(e.api.Quorum())
 	} else {
 		check.planned = true
 		check.addresses = e.creation.checkVoterAddresses()
 	}
 
-	if e.OpenFirewall {
-		for _, h := range e.where((*host).hasFirewall) {
-			if i := slices.Index(check.addresses, h.facts.Address); i >= 0 {
-				check.addresses = slices.Delete(check.addresses, i, i+1)
+	for _, h := range stillClosed {
+		if i := slices.Index(check.addresses, h.facts.Address); i >= 0 {
+			check.addresses = slices.Delete(check.addresses, i, i+1)
+			e.routesUnchecked = true
+			if e.DryRun {
 				h.warn("the route to this voter is not checked, because its port may still be closed", "")
 			}
 		}
 	}
-
 	if len(check.addresses) == 0 {
 		return nil
 	}
-	return e.forEach(ctx, "checking the route to the voters from", e.where((*host).isNew), check.run)
-}
 
-func (c routeCheck) run(ctx context.Context, h *host) error {
-	var routes []bootstrap.Route
-	if err := h.call(ctx, bootstrap.StepProbe, c.addresses, &routes); err != nil {
+	if err := e.forEach(ctx, "checking the route to the voters from", e.where((*host).isNew), check.probe); err != nil {
 		return err
 	}
-	if len(routes) != len(c.addresses) {
-		return fmt.Errorf("the host reported %d of %d routes", len(routes), len(c.addresses))
+	probed := e.where((*host).isNew)
+	if check.planned {
+		check.blameVoters(e.creation.voters, probed)
 	}
-	return c.judge(h, routes)
+	for _, h := range e.where((*host).isNew) {
+		h.Err = check.judge(h, h.routes)
+	}
+	return nil
+}
+
+func (c *routeCheck) probe(ctx context.Context, h *host) error {
+	if err := h.call(ctx, bootstrap.StepProbe, c.addresses, &h.routes); err != nil {
+		return err
+	}
+	if len(h.routes) != len(c.addresses) {
+		return fmt.Errorf("the host reported %d of %d routes", len(h.routes), len(c.addresses))
+	}
+	return nil
+}
+
+// blameVoters fails each planned voter that no other host reaches. The cause is then on its side, so
+// those routes do not count against the others.
+func (c *routeCheck) blameVoters(voters, probed []*host) {
+	for _, voter := range voters {
+		i := slices.Index(c.addresses, voter.facts.Address)
+		others := slices.DeleteFunc(slices.Clone(probed), func(h *host) bool { return h == voter })
+		reaches := func(h *host) bool { return c.problem(h.routes[i]) == "" }
+		if voter.failed() || i < 0 || len(others) == 0 || slices.ContainsFunc(others, reaches) {
+			continue
+		}
+
+		hint := fmt.Sprintf("open port %d for TCP and UDP in its firewall", voter.facts.Port)
+		if voter.hasFirewall() {
+			hint = fmt.Sprintf("%s is active there; to open port %d, add --open-firewall", voter.system.firewall, voter.facts.Port)
+		}
+		voter.Err = fleet.Errorf(fleet.Unavailable, "no other host reaches this voter at %s: %s", c.addresses[i], c.problem(others[0].routes[i])).
+			WithHint("%s", hint)
+		c.blamed = append(c.blamed, c.addresses[i])
+	}
 }
 
 // judge requires a route to every voter of a new fleet. In an existing fleet, a voter may be
 // down, so one route is enough.
-func (c routeCheck) judge(h *host, routes []bootstrap.Route) error {
+func (c *routeCheck) judge(h *host, routes []bootstrap.Route) error {
 	var problems []string
 	for i, route := range routes {
-		if reason := c.problem(route); reason != "" {
+		if reason := c.problem(route); reason != "" && !slices.Contains(c.blamed, c.addresses[i]) {
 			problems = append(problems, fmt.Sprintf("cannot reach the voter at %s: %s", c.describe(c.addresses[i]), reason))
 		}
 	}
@@ -81,7 +115,7 @@ func (c routeCheck) judge(h *host, routes []bootstrap.Route) error {
 }
 
 // describe adds the host's name to an address, if it is known.
-func (c routeCheck) describe(address string) string {
+func (c *routeCheck) describe(address string) string {
 	if name := c.names[address]; name != "" {
 		return address + " (" + name + ")"
 	}
@@ -89,7 +123,7 @@ func (c routeCheck) describe(address string) string {
 }
 
 // problem returns why a route is unusable, or "".
-func (c routeCheck) problem(route bootstrap.Route) string {
+func (c *routeCheck) problem(route bootstrap.Route) string {
 	switch {
 	case route.Refused && c.planned:
 		return ""

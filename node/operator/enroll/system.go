@@ -54,19 +54,13 @@ type system struct {
 }
 
 // survey fills in h.system, and rejects a system on which fleet cannot be installed.
-func (h *host) survey(ctx context.Context, now func() time.Time) error {
-	sent := now()
+func (h *host) survey(ctx context.Context) error {
 	output, err := h.run(ctx, surveyScript)
 	if err != nil {
 		return err
 	}
-	received := now()
-
 	h.system, err = parseSystem(output)
-	if err != nil {
-		return err
-	}
-	return checkClock(h.system.clock, sent, received)
+	return err
 }
 
 func parseSystem(output string) (system, error) {

@@ -3,12 +3,14 @@ package enroll
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/voters"
+	"fleet/node/system/openssh"
 )
 
 var quorumSizes = []int{1, 3, 5}
@@ -40,7 +42,7 @@ func selectVoters(hosts []*host, names []string) ([]*host, error) {
 
 // checkVoterAddresses returns the addresses of the planned voters, and fails those without one.
 func (c *creation) checkVoterAddresses() (addresses []string) {
-	const hint = `write "advertise: IP:7790" into /etc/fleet/fleet.yaml on each voter`
+	const hint = `to use the addresses that ssh connects to, add --advertise-ssh; or write "advertise: IP:7790" into /etc/fleet/fleet.yaml on each voter`
 
 	for _, voter := range c.voters {
 		address := voter.facts.Address
@@ -56,6 +58,43 @@ func (c *creation) checkVoterAddresses() (addresses []string) {
 		}
 	}
 	return addresses
+}
+
+// chooseAddress handles a planned voter that ssh has reached at another address than it would advertise.
+func (h *host) chooseAddress(ctx context.Context, useSSHAddress bool) error {
+	reached := netip.AddrPortFrom(h.shell.Address.Unmap().WithZone(""), h.facts.Port)
+	if h.enrolled() || h.facts.AddressIsSet || !reached.Addr().IsGlobalUnicast() || reached.String() == h.facts.Address {
+		return nil
+	}
+
+	if useSSHAddress {
+		// The later steps inherit the variable, and write it to the host's configuration.
+		if _, err := h.run(ctx, "export FLEET_ADVERTISE="+openssh.Quote(reached.String())); err != nil {
+			return err
+		}
+		return h.readFacts(ctx)
+	}
+
+	// Most hosts with both IPv4 and IPv6 have them on one network.
+	if own, err := netip.ParseAddrPort(h.facts.Address); err == nil && own.Addr().Is4() == reached.Addr().Is4() {
+		h.warn("a voter advertises the address of its default route, and ssh reaches this one at another",
+			"to create the fleet on the addresses that ssh uses, add --advertise-ssh")
+	}
+	return nil
+}
+
+// lacksPlannedVoter reports that a new fleet must not be created, and says so. It would start on
+// whichever voter passed, and stay there if the operator then chose other voters.
+func (e *enrollment) lacksPlannedVoter() bool {
+	if e.fleetExists() {
+		return false
+	}
+	failed := slices.DeleteFunc(slices.Clone(e.creation.voters), func(h *host) bool { return !h.failed() })
+	if len(failed) > 0 {
+		e.warn("fleet "+e.New.Name+" is not created until all of its voters pass the checks",
+			"fix "+foldNames(failed)+", or choose other hosts with --voters")
+	}
+	return len(failed) > 0
 }
 
 // chooseFirstVoter selects the host on which to create the fleet. After an interruption, that
@@ -107,7 +146,11 @@ func (e *enrollment) addVoters(ctx context.Context) error {
 	case someFailed:
 		e.warn("the fleet has only one voter until all planned voters have joined", "fix the failed ones, and repeat this command")
 		return nil
-	case quorumWasChanged || !firstVoterIsListed:
+	case e.creation.voterCount == 1 && (quorumWasChanged || !firstVoterIsListed):
+		e.otherVotersErr = fleet.Errorf(fleet.Conflict, "fleet %s already exists with one voter, so %s did not become voters", e.New.Name, foldNames(missing)).
+			WithHint("see the voter with: fleet quorum ls; change it with fleet quorum add or fleet quorum replace; or start again with: fleet unenroll --all")
+		return nil
+	case quorumWasChanged:
 		e.warn("the fleet already has other voters, so "+foldNames(missing)+" will not vote", "change the voters with fleet quorum")
 		return nil
 	}

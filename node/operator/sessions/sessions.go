@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -53,6 +54,7 @@ type Options struct {
 
 // Session is an authenticated connection to a host's SSH server. The caller closes Conn.
 type Session struct {
+	IsUnix  bool // the host has reported a system other than Windows
 	ID      fleet.CommandID
 	Host    string
 	User    string
@@ -99,6 +101,7 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 	}
 
 	o.early.remember(node)
+	s.IsUnix = node.Platform != "" && node.Platform != document.PlatformWindows
 	return s, nil
 }
 

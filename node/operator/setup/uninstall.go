@@ -15,6 +15,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/protocol/bootstrap"
 	"fleet/node/system/config"
 	"fleet/node/system/pkgmanager"
 	"fleet/node/system/pkgtool"
@@ -33,6 +35,9 @@ type Removal struct {
 	Paths   []string // files that the service manager removes
 	socket  string   // where a running agent listens
 	dataDir string
+	Listen  string // the agent's configured address
+
+	configuredDataDir string
 
 	Commands int             // commands that are running, even if the agent is not
 	Warnings []fleet.Warning // about what the removal exposes
@@ -50,6 +55,7 @@ type Removal struct {
 	Kept    []string // the entries in Data that fleet did not create
 	Mounted []string // after Apply, fleet's entries that remain because of a mount
 	Config  string   // file to be removed; "" keeps it
+	Record  string   // the record of "fleet enroll", if the host has one
 	Holds   []string // files that keep the package manager from installing undone versions
 }
 
@@ -73,7 +79,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 	if err != nil {
 		return nil, err
 	}
-	r.socket = cfg.Socket
+	r.socket, r.Listen, r.configuredDataDir = cfg.Socket, cfg.Listen, cfg.DataDir
 	if err := r.inspectDataDir(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -81,12 +87,6 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 		r.dataDir = cfg.DataDir
 		r.Commands = len(r.runningCommands())
 		r.Warnings = ClosedPortWarnings(cfg.DataDir)
-	}
-	if r.Status.Installed && service.HasConsole() {
-		r.Warnings = append(r.Warnings, fleet.Warning{
-			Message: "the shared console on this host keeps running and accepting logins",
-			Remedy:  "to remove it, first run: fleet console --uninstall",
-		})
 	}
 	if !purge {
 		return r, nil
@@ -107,7 +107,35 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 		// The file may be in the data directory, where it must not be reported as kept.
 		r.Kept = slices.DeleteFunc(r.Kept, func(name string) bool { return filepath.Join(r.Data, name) == r.Config })
 	}
+
+	// The record describes the host of the default configuration, not a second agent.
+	if _, err := os.Stat(bootstrap.RecordFile); err == nil && sources.File == config.DefaultFile {
+		r.Record = bootstrap.RecordFile
+	}
 	return r, nil
+}
+
+// IncludeUnfinishedJoin extends a purge to a data directory that fleet created without enrolling the host.
+func (r *Removal) IncludeUnfinishedJoin() (err error) {
+	if r.Data != "" {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(r.configuredDataDir, "FORMAT")); err != nil {
+		return nil // it may not be fleet's
+	}
+	r.Data = r.configuredDataDir
+	_, r.Kept, err = enrollment.Contents(r.Data)
+	return err
+}
+
+// FirewallRules returns the rules that "fleet enroll" has added. A removal does not change them.
+func (r *Removal) FirewallRules() []bootstrap.FirewallRule {
+	if r.Record == "" {
+		return nil
+	}
+	content, _ := bounded.ReadFile(r.Record, bootstrap.MaxRecord) // a damaged record lists nothing
+	record, _ := bootstrap.ParseRecord(string(content))
+	return record.Firewall
 }
 
 // runningCommands returns the keepers of this host's commands, which outlive the agent.
@@ -231,11 +259,14 @@ func (r *Removal) Apply(ctx context.Context) error {
 		}
 	}
 
-	if r.Config != "" {
-		if err := os.Remove(r.Config); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, path := range []string{r.Record, r.Config} {
+		if path == "" {
+			continue
+		}
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the configuration: %w", err)
 		}
-		_ = syscall.Rmdir(filepath.Dir(r.Config)) // succeeds only if the directory is empty
+		_ = syscall.Rmdir(filepath.Dir(path)) // succeeds only if the directory is empty
 	}
 	return nil
 }

@@ -9,8 +9,8 @@ import (
 	"fleet/node/system/config"
 )
 
-// localBinaries are the paths that precede ProgramPath on PATH.
-var localBinaries = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
+// LocalBinaries are the paths that precede ProgramPath on PATH.
+var LocalBinaries = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 
 // ShadowingWarnings returns warnings if a different fleet binary precedes the service's binary on PATH,
 // or if a service file that fleet wrote overrides the packaged one.
@@ -20,7 +20,7 @@ func ShadowingWarnings(ctx context.Context, m Manager) (all []fleet.Warning) {
 		return nil
 	}
 
-	for _, path := range localBinaries {
+	for _, path := range LocalBinaries {
 		same, err := sameContent(s.path(path), s.path(ProgramPath))
 		if err != nil {
 			continue // usually there is no such file

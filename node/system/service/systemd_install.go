@@ -194,7 +194,7 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 // replaceLinks turns the links that node/feature/upgrade made back into
 // copies of the binary, so that the fleet command outlives ProgramPath.
 func (s *systemd) replaceLinks() error {
-	for _, link := range localBinaries {
+	for _, link := range LocalBinaries {
 		if to, err := os.Readlink(s.path(link)); err != nil || to != ProgramPath {
 			continue
 		}
