@@ -17,29 +17,30 @@ func TestGuessedCommandLine(t *testing.T) {
 	for _, tt := range []struct {
 		words     []string
 		want      string
-		ambiguous bool
+		ambiguous bool // the guess differs from the words as they were quoted
 	}{
 		{[]string{"ls /tmp | wc -l"}, "ls /tmp | wc -l", false},
 		{[]string{"LANG=C", "find", "/", "-name=a,b", "{}", "50%", "é", "a#b"}, "LANG=C find / -name=a,b {} 50% é a#b", false},
 		{[]string{"[", "-f", "x", "]"}, "[ -f x ]", false},
+		{[]string{"grep", "^root$", "F"}, "grep ^root$ F", false},
 
 		// These cases produce the same command line as in 0.2.0.
 		{[]string{"rmdir", "/tmp/Tom & Jerry"}, "rmdir /tmp/Tom & Jerry", true},
 		{[]string{"awk", "{print $1}", "F"}, "awk {print $1} F", true},
-		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", true},
-		{[]string{"echo", ""}, "echo ''", true},
+		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", false},
+		{[]string{"echo", ""}, "echo ''", false},
 		{[]string{"grep", "a|b", "F"}, "grep a|b F", true},
 		{[]string{"ls", "~", "a[1]"}, "ls ~ a[1]", true},
 		{[]string{"ls -l", "/tmp"}, "ls -l /tmp", true},
 		{[]string{"true", "&&", "/opt/my app/run"}, "true && '/opt/my app/run'", true},
-		{[]string{"sudo", "my app/run"}, "sudo 'my app/run'", true},
-		{[]string{"env", "A=b c", "true"}, "env 'A=b c' true", true},
-		{[]string{"env", "-S ls -l"}, "env '-S ls -l'", true},
-		{[]string{"sh", "-c", "uname -s"}, "sh -c 'uname -s'", true},
-		{[]string{"echo", "sudo", "a b"}, "echo sudo 'a b'", true},
+		{[]string{"sudo", "my app/run"}, "sudo 'my app/run'", false},
+		{[]string{"env", "A=b c", "true"}, "env 'A=b c' true", false},
+		{[]string{"env", "-S ls -l"}, "env '-S ls -l'", false},
+		{[]string{"sh", "-c", "uname -s"}, "sh -c 'uname -s'", false},
+		{[]string{"echo", "sudo", "a b"}, "echo sudo 'a b'", false},
 		{[]string{"echo", `\;`, "a b"}, `echo \; 'a b'`, true},
 		{[]string{"echo", ">", "a b"}, "echo > 'a b'", true},
-		{[]string{"touch", "a (1)"}, "touch 'a (1)'", true},
+		{[]string{"touch", "a (1)"}, "touch 'a (1)'", false},
 
 		// These cases differ from 0.2.0, whose quoting made the commands fail every time.
 		{[]string{"true", "&&", "uname -s"}, "true && uname -s", true},
@@ -52,18 +53,18 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"for i in 1 2;", "do echo x", "; done"}, "for i in 1 2; do echo x ; done", true},
 
 		// The code after -c stays whole.
-		{[]string{"bash", "-c", "cd /a && rm *"}, `bash -c 'cd /a && rm *'`, true},
+		{[]string{"bash", "-c", "cd /a && rm *"}, `bash -c 'cd /a && rm *'`, false},
 		{[]string{"sudo", "/bin/sh", "-c", ">f", "|", "uniq", "-c", "| sort"}, `sudo /bin/sh -c '>f' | uniq -c | sort`, true},
 		{[]string{"sudo sh -c", "a;b"}, `sudo sh -c 'a;b'`, true},
-		{[]string{"su", "-", "app", "-c", "$A"}, `su - app -c '$A'`, true},
-		{[]string{"su", "--command=a;b"}, `su '--command=a;b'`, true},
-		{[]string{"bash", "-lc", "a|b"}, `bash -lc 'a|b'`, true},
-		{[]string{"bash", "-ceo", "pipefail", "--", "a|b"}, `bash -ceo pipefail -- 'a|b'`, true},
-		{[]string{"xargs", "sh", "-c", `"$@"`, "sh"}, `xargs sh -c '"$@"' sh`, true},
-		{[]string{"sh", "-c", `"$A" && rm "$B"`}, `sh -c '"$A" && rm "$B"'`, true},
-		{[]string{"sh", "-c", "a 'b'; c"}, `sh -c 'a '\''b'\''; c'`, true},
-		{[]string{"python3", "-c", "print(1)"}, `python3 -c 'print(1)'`, true},
-		{[]string{"grep", "-c", "a|b", "F"}, `grep -c 'a|b' F`, true},
+		{[]string{"su", "-", "app", "-c", "$A"}, `su - app -c '$A'`, false},
+		{[]string{"su", "--command=a;b"}, `su '--command=a;b'`, false},
+		{[]string{"bash", "-lc", "a|b"}, `bash -lc 'a|b'`, false},
+		{[]string{"bash", "-ceo", "pipefail", "--", "a|b"}, `bash -ceo pipefail -- 'a|b'`, false},
+		{[]string{"xargs", "sh", "-c", `"$@"`, "sh"}, `xargs sh -c '"$@"' sh`, false},
+		{[]string{"sh", "-c", `"$A" && rm "$B"`}, `sh -c '"$A" && rm "$B"'`, false},
+		{[]string{"sh", "-c", "a 'b'; c"}, `sh -c 'a '\''b'\''; c'`, false},
+		{[]string{"python3", "-c", "print(1)"}, `python3 -c 'print(1)'`, false},
+		{[]string{"grep", "-c", "a|b", "F"}, `grep -c 'a|b' F`, false},
 		{[]string{"for i in 1;", "do sh", "-c", "a b", "; done"}, `for i in 1; do sh -c 'a b' ; done`, true},
 
 		// These words after -c are already quoted for the host, or are not code.
@@ -91,6 +92,52 @@ func TestGuessedCommandLine(t *testing.T) {
 	// For PowerShell the quotes are kept, because a quoted string is a valid statement there.
 	if got, _, _ := newWorld(t).CommandLine([]string{"date;", "a b"}, cmdenv.ArgsAuto, run.PowerShell); got != "date; 'a b'" {
 		t.Errorf("PowerShell: got %q", got)
+	}
+}
+
+// At a terminal, a command with two meanings is shown both ways, with what the shell would do. Enter
+// selects the words as they were quoted.
+func TestTerminalChoosesTheReading(t *testing.T) {
+	tests := []struct {
+		words                      []string
+		asQuoted, asSyntax, effect string
+	}{
+		{[]string{"grep", "=>", "config.php"}, "grep '=>' config.php", "grep => config.php", ", which overwrites config.php"},
+		{[]string{"echo", "disk > 90%"}, "echo 'disk > 90%'", "echo disk > 90%", ", which overwrites 90%"},
+		{[]string{"echo", "a", ">>", "log"}, "echo a '>>' log", "echo a >> log", ", which appends to log"},
+		{[]string{"rmdir", "Tom & Jerry"}, "rmdir 'Tom & Jerry'", "rmdir Tom & Jerry", ", which also runs Jerry"},
+		{[]string{"grep", "-E", "a|b"}, "grep -E 'a|b'", "grep -E a|b", ", which also runs b"},
+		{[]string{"awk", "{print $1}"}, "awk '{print $1}'", "awk {print $1}", ""},
+		{[]string{"echo", "("}, "echo '('", "echo (", ", which is invalid"},
+	}
+	for _, tt := range tests {
+		for answer, want := range map[string]string{"\n": tt.asQuoted, "1\n": tt.asQuoted, "2\n": tt.asSyntax} {
+			w := newWorld(t)
+			w.InTTY = true
+			w.stdin.WriteString(answer)
+
+			got, _, err := w.CommandLine(tt.words, cmdenv.ArgsAuto, run.Auto)
+
+			if got != want || err != nil {
+				t.Errorf("%q with the answer %q: got %q, %v; want %q", tt.words, answer, got, err, want)
+			}
+			if second := "2) " + tt.asSyntax + "\n     as shell syntax" + tt.effect + "\n"; !strings.Contains(w.stderr.String(), second) {
+				t.Errorf("%q: the question is %q, want it to contain %q", tt.words, &w.stderr, second)
+			}
+		}
+	}
+}
+
+// Ctrl-D, or the "y" that other prompts expect, chooses neither reading.
+func TestUnclearAnswerRunsNothing(t *testing.T) {
+	for _, answer := range []string{"", "y\n"} {
+		w := newWorld(t)
+		w.InTTY = true
+		w.stdin.WriteString(answer)
+
+		if line, _, err := w.CommandLine([]string{"grep", "=>", "f"}, cmdenv.ArgsAuto, run.Auto); err == nil {
+			t.Errorf("the answer %q chose %q, want an error", answer, line)
+		}
 	}
 }
 
@@ -154,7 +201,7 @@ func TestCodeWithQuotesOnWindows(t *testing.T) {
 }
 
 func TestExamplesAreUnambiguous(t *testing.T) {
-	example := regexp.MustCompile("fleet run ([^`\n]*? )?-- ([^`\n]+)")
+	example := regexp.MustCompile("fleet run ([^`\n]*? )?-- ([^`\n]+)(\nThis command can be read)?")
 	found := 0
 	for _, pattern := range []string{"../../*.md", "../../docs/*/*.md", "testdata/help/*.txt"} {
 		files, _ := filepath.Glob(pattern)
@@ -166,7 +213,8 @@ func TestExamplesAreUnambiguous(t *testing.T) {
 			for _, m := range example.FindAllStringSubmatch(string(text), -1) {
 				found++
 				exact := regexp.MustCompile(`--(args|script|document)\b`).MatchString(m[1])
-				if !exact && cmdenv.Ambiguous(typedWords(m[2])) {
+				showsTheQuestion := m[3] != ""
+				if !exact && !showsTheQuestion && cmdenv.Ambiguous(typedWords(m[2])) {
 					t.Errorf("%s: ambiguous example; quote the whole command or add --args: %s", file, m[0])
 				}
 			}
@@ -174,5 +222,26 @@ func TestExamplesAreUnambiguous(t *testing.T) {
 	}
 	if found < 20 {
 		t.Errorf("found only %d examples", found)
+	}
+}
+
+// "fleet exec" does not know the login shell of the account.
+func TestExecArgumentsAgainstLoginShells(t *testing.T) {
+	words := []string{"a!b", "!!", `a\b`, `a\\b`, `end\`, `it's \'!`, "$HOME *", ""}
+	line := cmdenv.LoginShellLine(append([]string{"/usr/bin/printf", "%s:"}, words...))
+
+	for _, shell := range []string{"sh", "bash", "zsh", "fish", "tcsh"} {
+		t.Run(shell, func(t *testing.T) {
+			if _, err := exec.LookPath(shell); err != nil {
+				t.Skip(err)
+			}
+			cmd := exec.Command(shell, "-c", line)
+			cmd.Env = append(os.Environ(), "HOME="+t.TempDir())
+
+			got, err := cmd.Output()
+			if want := strings.Join(words, ":") + ":"; string(got) != want || err != nil {
+				t.Errorf("got %q and %v, want %q", got, err, want)
+			}
+		})
 	}
 }

@@ -24,9 +24,10 @@ type line struct {
 	rest  []string       // the arguments
 	help  bool
 
-	helpAll bool   // "fleet help all"
-	dashes  bool   // there was a double dash
-	hosts   string // for run: the positional hosts argument, also added to flags as --node
+	helpFlag bool   // "--help" rather than "fleet help"
+	helpAll  bool   // "fleet help all"
+	dashes   bool   // there was a double dash
+	hosts    string // for run: the positional hosts argument, also added to flags as --node
 }
 
 // args returns the line in the order that urfave/cli expects: flags first, then a double dash
@@ -83,6 +84,7 @@ func (l *line) addArgs(tree []*cli.Command, args []string) ([]*cli.Command, erro
 
 		case arg == "-h" || arg == "--help":
 			l.help = true
+			l.helpFlag = true
 
 		case arg == "--version" && len(l.path) == 0:
 			l.path = append(l.path, cmdenv.Find(tree, "version"))

@@ -26,7 +26,9 @@ import (
 
 	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/operator"
 	"fleet/node/operator/setup"
+	"fleet/node/system/openssh"
 	"fleet/node/system/service"
 )
 
@@ -76,6 +78,10 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	if env.OutTTY {
 		env.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
+	if env.ErrTTY {
+		env.ErrWidth, _, _ = term.GetSize(int(os.Stderr.Fd()))
+		env.CommandNames = operator.Map(topCommands(), func(c topCommand) string { return c.name })
+	}
 
 	code := execute(ctx, env, args)
 	if prompted && code != cmdenv.ExitDone {
@@ -101,6 +107,10 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) int {
 	if len(args) > 1 && args[1] == cmdenv.CompleteCommand {
 		env.Complete(ctx, commandTree(env), args[2:])
 		return cmdenv.ExitDone
+	}
+
+	if openssh.IsAskpass(args, env.Getenv) {
+		return env.Fail(openssh.Askpass(ctx, args[1], env.Getenv, env.Out))
 	}
 
 	// The commands that fleet starts itself all have the form "fleet NAME ARGUMENT".

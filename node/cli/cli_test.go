@@ -217,7 +217,7 @@ func TestMistakes(t *testing.T) {
 		{"unknown subcommand", []string{"node", "shwo", "x"}, `did you mean fleet node show?`},
 		{"subcommand alone", []string{"rerun", "last"}, `did you mean fleet command rerun?`},
 		{"secret", []string{"secret", "ls"}, `did you mean fleet param?`},
-		{"ssh", []string{"ssh", "host2"}, `did you mean fleet shell?`},
+		{"ssh", []string{"ssh", "host2"}, `did you mean fleet shell HOST, or fleet exec HOST -- COMMAND?`},
 		{"en dash", []string{"node", "show", "a", "\u2013-timeout", "5s"}, "\"\u2013-timeout\" starts with an en or em dash"},
 		{"nothing like it", []string{"frobnicate"}, `list the commands with: fleet help all`},
 		{"half a command", []string{"node"}, `fleet node requires a subcommand: ls, show, label`},

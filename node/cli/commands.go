@@ -55,6 +55,7 @@ func topCommands() []topCommand {
 		{"import", interruptible(documentcmd.ImportCommand)},
 
 		{"enroll", enrollcmd.EnrollCommand},
+		{"unenroll", enrollcmd.UnenrollCommand},
 		{"init", agentcmd.InitCommand},
 		{"join", agentcmd.JoinCommand},
 		{"agent", agentcmd.AgentCommand},

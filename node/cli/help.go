@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
+	"fleet/node/operator"
 )
 
 // helpWidth is the column at which lists of commands and flags wrap.
@@ -37,9 +38,41 @@ func writeHelp(env *cmdenv.Env, tree []*cli.Command, l *line) {
 		writeShortHelp(env.Out, tree)
 	case len(l.leaf().Subcommands) > 0:
 		writeGroupHelp(env.Out, l)
+	case env.OutTTY && l.helpFlag && hasLongHelp(l):
+		writeBriefHelp(env.Out, l)
 	default:
 		writeCommandHelp(env.Out, l)
 	}
+}
+
+// longHelpLines is the length from which a command's help no longer fits a large terminal.
+const longHelpLines = 70
+
+func hasLongHelp(l *line) bool {
+	var text strings.Builder
+	writeCommandHelp(&text, l)
+	return strings.Count(text.String(), "\n") >= longHelpLines
+}
+
+// writeBriefHelp writes a command's examples, and only the names of its flags.
+func writeBriefHelp(w io.Writer, l *line) {
+	c := l.leaf()
+	text := splitDescription(c.Description)
+	firstParagraph, _, _ := strings.Cut(text.details, "\n\n")
+
+	fmt.Fprintf(w, "%s: %s\n", l.name(), c.Usage)
+	writeParagraph(w, text.examples)
+	writeParagraph(w, strings.TrimSpace("Usage: "+l.name()+" [FLAGS] "+c.ArgsUsage))
+	writeParagraph(w, strings.Join(wrapWords(firstParagraph, helpWidth), "\n"))
+
+	var rows [][2]string
+	for _, group := range groupFlags(c) {
+		names := operator.Map(group.flags, func(flag cli.Flag) string { return "--" + flag.Names()[0] })
+		rows = append(rows, [2]string{group.title + ":", strings.Join(names, " ")})
+	}
+	fmt.Fprintln(w)
+	writePairs(w, rows)
+	writeParagraph(w, "For the details of each flag, run: fleet help "+l.command())
 }
 
 func writeShortHelp(w io.Writer, tree []*cli.Command) {

@@ -73,13 +73,24 @@ func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
 	case !slices.ContainsFunc(l.flags, cmdenv.IsSelectionFlag): // fleet run web1
 		l.hosts = word
-		l.flags = append(l.flags, "--node="+word)
+		l.flags = append(l.flags, hostFlags(word)...)
 		return true, nil
 	case len(args) > 1 && args[1] == "--": // fleet run --all web1 -- uptime
 		return false, cmdenv.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
 			WithHint("if it is a host, use --node %s; if it starts the command, put -- before it", word)
 	}
 	return false, nil
+}
+
+// userAndHosts matches USER@SET. In any other node set, @ starts an operand.
+var userAndHosts = cmdenv.OnFirstUse(`^([a-zA-Z_][\w.-]*)@([^@]+)$`)
+
+// hostFlags turns the argument [USER@]SET into flags.
+func hostFlags(word string) []string {
+	if match := userAndHosts().FindStringSubmatch(word); match != nil {
+		return []string{"--user=" + match[1], "--node=" + match[2]}
+	}
+	return []string{"--node=" + word}
 }
 
 // checkRun rejects a hosts argument with no command, script or document. The user may have

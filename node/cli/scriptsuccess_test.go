@@ -19,6 +19,7 @@ import (
 var succeedsElsewhere = map[string]struct{ file, test, code string }{
 	// These need hosts of their own, or three days.
 	"enroll":           {"../../scripts/lab/enroll_test.go", "TestEnroll", `s.expect(enrollLine("--inventory hosts.ini"), 0,`},
+	"unenroll":         {"../../scripts/lab/newuser_test.go", "TestNewUser", `u.do("fleet unenroll host4 --ask-sudo", 0,`},
 	"reboot":           {"../../scripts/lab/lifecycle_test.go", "TestDegradedBoot", `"fleet", "reboot", "late", "--yes").OK()`},
 	"root-key replace": {"../../scripts/lab/recovery_test.go", "TestRecoveryLostKey", `d.on(4, 0, replace)`},
 

@@ -23,8 +23,8 @@ func TestTablesShortenIDsFirst(t *testing.T) {
 		0:  "web1  mi-0123456789abcdef0  direct  env=prod\n",
 		44: "web1  mi-0123456789abcdef0  direct  env=prod\n",
 		43: "web1  mi-01234567  direct  env=prod\n",
-		34: "web1  mi-01234567  env=prod\n(hidden: REACH; ",
-		24: "web1  mi-01234567  env=…\n(hidden: REACH; ",
+		34: "web1  direct  env=prod\n(hidden: ID; ",
+		12: "web1  env=p…\n(hidden: ID, REACH; ",
 	} {
 		if got := written(width); !strings.Contains(got, want) {
 			t.Errorf("%d columns: got\n%swant\n%s", width, got, want)
@@ -32,7 +32,7 @@ func TestTablesShortenIDsFirst(t *testing.T) {
 	}
 
 	table.Add("web2", "mi-01234567fffffffff", "direct", "env=prod")
-	if got := written(43); !strings.Contains(got, "mi-0123456789abcdef0") {
+	if got := written(43); strings.Contains(got, "mi-01234567 ") {
 		t.Errorf("IDs with the same start were shortened:\n%s", got)
 	}
 }
@@ -53,7 +53,8 @@ func TestShortIDsCanBePasted(t *testing.T) {
 	}
 
 	fleet("node label node02 env=prod role=web", "")
-	host := fleet("node ls", `^node02 +(mi-\w{8}) .*env=prod .*role=web`)
+	fleet("node ls", `REACH .*\n.*\nnode02 .*env=prod .*role=web`) // names make the ID the first column to go
+	host := fleet("node show node02 -o name", `^mi-\w{8}`)
 	fullID := fleet("node show "+host+" --stale -o name", host+`\w{9}$`)
 	fleet("run '@*!"+host+"' --dry-run -- true", "node01")
 	fleet("cp --dry-run shortids.go "+host+":"+shortDir(t), "node02")
@@ -72,12 +73,12 @@ func TestShortIDsCanBePasted(t *testing.T) {
 	fleet("revoke activation "+activation, "ended")
 
 	// A name may look like a short ID, but it cannot take over another host's.
+	voter := fleet("node show node01 -o name", `^mi-\w{8}`)
 	fleet("node rename node01 mi-00000000", "")
 	fleet("node rename mi-00000000 "+host, "")
 	w.check(t, cmdenv.ExitFailed, `^$`, `is ambiguous\n.*`+fullID, "run", host, "--", "true")
 	w.check(t, cmdenv.ExitSession, `^$`, `is ambiguous`, "exec", "root@"+host, "--", "true")
 
-	voter := fleet("node ls", `(mi-\w{8}) +leader`)
 	fleet("node rename "+voter+" node01", "")
 	fleet("node rm --yes "+host, "")
 	fleet("node show "+host, fullID)

@@ -16,7 +16,7 @@ var commandFor = map[string]string{
 	"rerun":   "command rerun",
 	"secret":  "param",
 	"secrets": "param",
-	"ssh":     "shell",
+	"ssh":     "shell HOST, or fleet exec HOST -- COMMAND",
 	"scp":     "cp",
 	"copy":    "cp",
 	"host":    "node",

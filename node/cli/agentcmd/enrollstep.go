@@ -49,6 +49,10 @@ func runEnrollStep(ctx context.Context, env *cmdenv.Env, step string) error {
 		response, err = firstVoterKeys(cfg)
 	case bootstrap.StepCreate:
 		err = enrollFirstVoter(env, cfg)
+	case bootstrap.StepPlanRemoval:
+		_, response, err = planUnenrollment(ctx, env)
+	case bootstrap.StepRemove:
+		response, err = unenrollHost(ctx, env)
 	default:
 		err = cmdenv.Usagef("unknown step %q", step)
 	}
@@ -102,15 +106,14 @@ func hostFacts(ctx context.Context, env *cmdenv.Env, cfg *config.Config) (*boots
 	if err != nil {
 		return nil, err
 	}
-	_, portText, err := net.SplitHostPort(cfg.Listen)
+	port, err := listenPort(cfg.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("listen address: %w", err)
+		return nil, err
 	}
-	port, err := strconv.ParseUint(portText, 10, 16)
-	if err != nil {
-		return nil, fmt.Errorf("listen address: %w", err)
-	}
-	facts := &bootstrap.Facts{Hostname: hostname, ConfiguredName: cfg.Name, Port: uint16(port)}
+	facts := &bootstrap.Facts{Hostname: hostname, ConfiguredName: cfg.Name, Port: port}
+
+	_, err = setup.Advertise(ctx, cfg) // without a route to consult, only the configuration gives an address
+	facts.AddressIsSet = err == nil
 
 	// A host need not have a default route, a key or an agent, so these errors only leave a fact empty.
 	if address, err := setup.Advertise(ctx, cfg, setup.DefaultRoute...); err == nil {
@@ -125,6 +128,18 @@ func hostFacts(ctx context.Context, env *cmdenv.Env, cfg *config.Config) (*boots
 		facts.Candidate = agent.Candidate
 	}
 	return facts, nil
+}
+
+func listenPort(address string) (uint16, error) {
+	_, text, err := net.SplitHostPort(address)
+	if err != nil {
+		return 0, fmt.Errorf("listen address: %w", err)
+	}
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return 0, fmt.Errorf("listen address: %w", err)
+	}
+	return uint16(port), nil
 }
 
 // checkCanJoin makes the checks with which "fleet join" starts: the service, the disk and the port.

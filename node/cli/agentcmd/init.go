@@ -121,7 +121,7 @@ func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enroll
 	case enrolled.Name != opts.Name:
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	case errors.Is(err, fs.ErrNotExist): // normal once the root key has been moved offline
-		fmt.Fprintf(env.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
+		env.Tellf("%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
 	case err != nil || key.Fleet != enrolled.Fleet:
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
@@ -205,6 +205,6 @@ func printAdvertiseHint(env *cmdenv.Env, cfg *config.Config, advertised string, 
 }
 
 func warnOneVoter(env *cmdenv.Env, name string) {
-	fmt.Fprintf(env.Err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
+	env.Tellf("%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
 		env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), name)
 }

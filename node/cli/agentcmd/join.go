@@ -213,7 +213,7 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 		Dial:      env.Dial,
 		OnSlow:    func(addr string) { fmt.Fprintf(env.Err, "no response from %s; trying the next host\n", addr) },
 		Busy: func() {
-			fmt.Fprintln(env.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
+			env.Tellf("the fleet is busy, possibly with other joining hosts; retrying for two minutes\n")
 		},
 	}
 	env.Sent = true // later errors are not usage errors

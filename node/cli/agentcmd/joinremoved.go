@@ -80,7 +80,7 @@ func recordRemoval(ctx context.Context, env *cmdenv.Env, cfg *config.Config, dir
 	}
 
 	// A running agent writes to the data directory until it detects the removal itself.
-	fmt.Fprintln(env.Err, "this host was removed from its fleet; waiting for its agent to detect that")
+	env.Tellf("this host was removed from its fleet; waiting for its agent to detect that\n")
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	for sleep.For(ctx, removalPoll) {

@@ -1,7 +1,6 @@
 package agentcmd
 
 import (
-	"fmt"
 	"io"
 	"slices"
 
@@ -192,7 +191,7 @@ func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 // printAdvice suggests precautions. Unlike warnings, they never affect the exit code.
 func printAdvice(env *cmdenv.Env, f *fleet.GetStatusResult) {
 	if f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
-		fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
+		env.Tellf("advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
 			display.EscapeCell(string(f.OnlyAdmin)))
 	}
 
@@ -203,7 +202,7 @@ func printAdvice(env *cmdenv.Env, f *fleet.GetStatusResult) {
 	remind := env.ErrTTY && len(f.Backups) > 0
 	firstTime := env.Store().FirstTime("backup-keys-" + string(f.FleetId))
 	if firstTime || remind {
-		fmt.Fprintln(env.Err, "advice   no scheduled backup can be restored on an empty machine; create a key with fleet backup keygen FILE, "+
-			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY")
+		env.Tellf("advice   no scheduled backup can be restored on an empty machine; create a key with fleet backup keygen FILE, " +
+			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY\n")
 	}
 }

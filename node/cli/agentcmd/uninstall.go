@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
+	"fleet/node/system/service"
 )
 
 // UninstallCommand returns "fleet uninstall".
@@ -28,7 +29,7 @@ the data directory, and file systems mounted below it, are always kept.
 
 Run "fleet leave" first, or the host stays registered until "fleet node rm NAME".
 Skip both on a clone, or if this host was restored on another machine: they would
-remove that machine.
+remove that machine. To do both from your own machine, use "fleet unenroll".
 
 Example:
   fleet uninstall
@@ -62,10 +63,13 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	hasFiles := len(r.Paths) > 0 || r.Data != "" || r.Config != ""
+	hasFiles := len(r.Paths) > 0 || r.Data != "" || r.Config != "" || r.Record != ""
 	if !hasFiles && !r.Status.Running && r.Commands == 0 {
 		fmt.Fprintln(env.Err, "nothing to remove")
 		return nil
+	}
+	if err := refuseWithinCommand(env, r.Host); err != nil {
+		return err
 	}
 	if err := r.Check(c.Context, opt.Force.Get(c)); err != nil {
 		return err
@@ -107,7 +111,7 @@ func adviseDeregistration(env *cmdenv.Env, r *setup.Removal) {
 	}
 	name := display.EscapeCell(r.Host.NodeName)
 	if r.Superseded {
-		fmt.Fprintf(env.Err, "%s now runs on another machine, so keep it registered; to reuse this one: fleet join --node-name NAME\n", name)
+		env.Tellf("%s now runs on another machine, so keep it registered; to reuse this one: fleet join --node-name NAME\n", name)
 		return
 	}
 	if r.Voter && r.Others == 0 {
@@ -115,17 +119,17 @@ func adviseDeregistration(env *cmdenv.Env, r *setup.Removal) {
 	}
 
 	// Suggest the ID, because another host may have taken the name.
-	fmt.Fprintf(env.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
+	env.Tellf("%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 		name, display.EscapeCell(r.Host.Name), r.Host.Node)
 	if r.Voter {
 		// A voter that has stayed off cannot know about a restore.
-		fmt.Fprintf(env.Err, "skip that if you restored %s on another machine, which has the same ID\n", name)
+		env.Tellf("skip that if you restored %s on another machine, which has the same ID\n", name)
 	}
 }
 
 func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Status.Running {
-		fmt.Fprintf(env.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
+		env.Tellf("stops    the service, %s; commands running on this host are killed\n", r.Status.State)
 	} else if r.Commands > 0 {
 		fmt.Fprintf(env.Err, "stops    %s still running on this host\n", display.Count(r.Commands, "command"))
 	}
@@ -133,10 +137,10 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 		fmt.Fprintf(env.Err, "removes  %s\n", p)
 	}
 	if r.Data != "" {
-		fmt.Fprintf(env.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
+		env.Tellf("removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
 	}
 	for _, p := range r.Holds {
-		fmt.Fprintf(env.Err, "removes  %s, which holds back the versions that fleet patch undo reverted\n", p)
+		env.Tellf("removes  %s, which holds back the versions that fleet patch undo reverted\n", p)
 	}
 	if len(r.Kept) > 0 {
 		fmt.Fprintf(env.Err, "keeps    the other files in %s: %s\n", r.Data, display.EscapeCell(operator.Some(r.Kept)))
@@ -144,11 +148,17 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Config != "" {
 		fmt.Fprintf(env.Err, "removes  %s\n", r.Config)
 	}
+	if r.Record != "" {
+		fmt.Fprintf(env.Err, "removes  %s\n", r.Record)
+	}
+	for _, rule := range r.FirewallRules() {
+		env.Tellf("keeps    a firewall rule of fleet enroll; remove it with: %s\n", rule.RemoveCommand())
+	}
 	if r.Status.Packaged {
-		fmt.Fprintln(env.Err, "keeps    the binary and the service file, which belong to a package")
+		env.Tellf("keeps    the binary and the service file, which belong to a package\n")
 	}
 	if r.Data == "" && r.Host != nil {
-		fmt.Fprintln(env.Err, "keeps    the data directory and the configuration (--purge removes them)")
+		env.Tellf("keeps    the data directory and the configuration (--purge removes them)\n")
 	}
 	if r.Manager != nil {
 		fmt.Fprintln(env.Err, "keeps    the service's entries in the system log")
@@ -157,6 +167,12 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 		fmt.Fprintf(env.Err, "keeps    your operator credentials in %s, which stay valid\n", env.CredentialDir())
 	}
 	env.WarningLines(r.Warnings)
+	if r.Status.Installed && service.HasConsole() {
+		env.WarningLines([]fleet.Warning{{
+			Message: "the shared console on this host keeps running and accepting logins",
+			Remedy:  "to remove it, first run: fleet console --uninstall",
+		}})
+	}
 	if r.Voter {
 		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
 			env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)

@@ -135,7 +135,7 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	env.IgnoreBrokenPipe()
 	err = runWithProgress(c.Context, env, api, u)
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(env.Err, "the hosts of this step still upgrade, even if they are offline now; follow them with: fleet command attach %s\n", detached.CommandID)
+		env.Tellf("the hosts of this step still upgrade, even if they are offline now; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
 	return reportUpgrade(env, c, result, binaries.Name(), err)
 }
@@ -336,7 +336,7 @@ func reportUpgrade(env *cmdenv.Env, c *cli.Context, result upgradeResult, versio
 	case printErr != nil:
 		return printErr
 	case errors.As(runErr, &stopped):
-		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(runErr.Error()))
+		env.Tellf("%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(runErr.Error()))
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	case runErr != nil:
 		return runErr

@@ -92,5 +92,5 @@ func adviseOnBuilds(env *cmdenv.Env, views []*binaryView) {
 		fmt.Fprintf(env.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", builds)
 		return
 	}
-	fmt.Fprintf(env.Err, "the hosts run %s of one version; expect one for each system and architecture\n", builds)
+	env.Tellf("the hosts run %s of one version; expect one for each system and architecture\n", builds)
 }

@@ -4,10 +4,9 @@ package cmdenv
 //
 // The local shell has already removed their quotes, so the intent can be unclear. The user who types
 // rm 'my file' means one argument, but the user who types ls '| wc -l' means a pipeline. --args
-// settles that. Without it, guessLine decides for each word.
+// settles that. Without it, a user at a terminal chooses (readings.go), and a script gets guessLine.
 
 import (
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	"github.com/urfave/cli/v2"
 	"mvdan.cc/sh/v3/syntax"
 
-	"fleet/node/cli/display"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/spec/bashism"
@@ -53,6 +51,19 @@ func (e *Env) ArgsMode(c *cli.Context) (string, error) {
 // ExactLine quotes words so that a POSIX shell passes each on unchanged.
 func ExactLine(words []string) string {
 	return strings.Join(operator.Map(words, ShellWord), " ")
+}
+
+// LoginShellLine is like ExactLine, for an account whose shell may also be tcsh or fish. Even within
+// single quotes, tcsh expands ! and fish reads \ as an escape. Outside them, all shells agree.
+func LoginShellLine(words []string) string {
+	escapes := strings.NewReplacer(`'`, escapedQuote, `!`, `'\!'`, `\`, `'\\'`)
+	quote := func(word string) string {
+		if !strings.ContainsAny(word, `!\`) {
+			return ShellWord(word)
+		}
+		return "'" + escapes.Replace(word) + "'"
+	}
+	return strings.Join(operator.Map(words, quote), " ")
 }
 
 // CommandLine returns the script for the words of "fleet run", and the shell that
@@ -104,7 +115,7 @@ func requirePOSIXShell(script string) (line, shell string) {
 	return bashism.Switch(script), run.Sh
 }
 
-// guessedScript is CommandLine for ArgsAuto. If the words are ambiguous, it prints its guess.
+// guessedScript is CommandLine for ArgsAuto.
 func (e *Env) guessedScript(words []string, shell string) (line, useShell string, err error) {
 	joined := strings.Join(words, " ")
 	namesInterpreter := strings.HasPrefix(joined, "#!")
@@ -115,15 +126,16 @@ func (e *Env) guessedScript(words []string, shell string) (line, useShell string
 		return "", "", err
 	}
 
-	if Ambiguous(words) {
-		e.Notes([]string{
-			"the arguments are ambiguous; the hosts will run: " + display.WithoutSecrets(line),
-			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
-		})
+	if asQuoted := quotedReading(words, shell); Ambiguous(words) && asQuoted != guess {
+		chosen, err := e.chooseReading(readings{asQuoted: asQuoted, asSyntax: line, posix: posix})
+		if err != nil {
+			return "", "", err
+		}
+		line = chosen
 	}
 
-	// PowerShell also accepts plain 'quotes', so only an escapedQuote that the guess added rules it out.
-	addedPOSIXQuotes := strings.Count(guess, escapedQuote) > strings.Count(joined, escapedQuote)
+	// PowerShell also accepts plain 'quotes', so only an escapedQuote that was added rules it out.
+	addedPOSIXQuotes := strings.Count(line, escapedQuote) > strings.Count(joined, escapedQuote)
 	if addedPOSIXQuotes && shell == run.Auto {
 		line, useShell = requirePOSIXShell(line)
 		return line, useShell, nil
@@ -147,7 +159,15 @@ var shellSpecial = OnFirstUse(strings.Join([]string{
 // Ambiguous reports whether the exact and the joined form of words differ in meaning.
 // A single word is always a script.
 func Ambiguous(words []string) bool {
-	return len(words) > 1 && slices.ContainsFunc(words, shellSpecial().MatchString)
+	return len(words) > 1 && slices.ContainsFunc(words, needsQuotes)
+}
+
+// needsQuotes reports whether a shell would change a word. It leaves a final $ alone, as in '^root$'.
+func needsQuotes(word string) bool {
+	if word != "$" {
+		word = strings.TrimSuffix(word, "$")
+	}
+	return shellSpecial().MatchString(word)
 }
 
 // guessLine joins words, and quotes each word after the first that is empty or has
@@ -161,9 +181,9 @@ func Ambiguous(words []string) bool {
 func guessLine(words []string, posix bool) string {
 	parts := slices.Clone(words)
 	for i, w := range words {
-		needsQuotes := w == "" || strings.ContainsAny(w, " \t\n")
+		wouldSplit := w == "" || strings.ContainsAny(w, " \t\n")
 		hasSyntax := strings.ContainsAny(w, "|&;<>$`\\\"'*?")
-		if i > 0 && needsQuotes && !hasSyntax {
+		if i > 0 && wouldSplit && !hasSyntax {
 			parts[i] = run.Quote(w)
 		}
 	}

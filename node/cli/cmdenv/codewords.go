@@ -49,16 +49,11 @@ var (
 
 // quoteCode returns words with quotes around each word that follows -c and has shell syntax.
 func quoteCode(words []string, shell string) []string {
-	quote := run.Quote
-	if shell == run.PowerShell {
-		quote = func(word string) string { return "'" + strings.ReplaceAll(word, "'", "''") + "'" }
-	}
-
 	quoted := slices.Clone(words)
 	var position codePosition
 	for i, word := range words {
 		if position.mustQuote(word) {
-			quoted[i] = quote(word)
+			quoted[i] = quoteFor(shell, word)
 			position.afterOption = false
 			continue
 		}
@@ -69,6 +64,14 @@ func quoteCode(words []string, shell string) []string {
 		}
 	}
 	return quoted
+}
+
+// quoteFor returns a word in the single quotes of a shell.
+func quoteFor(shell, word string) string {
+	if shell == run.PowerShell {
+		return "'" + strings.ReplaceAll(word, "'", "''") + "'"
+	}
+	return run.Quote(word)
 }
 
 // codePosition describes what precedes a word in its command.

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -41,9 +42,11 @@ type Env struct {
 	In       io.Reader
 	Out, Err io.Writer
 
-	// Whether each standard stream is a terminal. Width is the width of stdout, or 0 if unknown.
+	// Whether each standard stream is a terminal, and the widths of stdout and stderr, or 0 if unknown.
 	InTTY, OutTTY, ErrTTY bool
-	Width                 int
+	Width, ErrWidth       int
+
+	CommandNames []string // the words that can follow "fleet"; see Wrap
 
 	Getenv   func(string) string
 	Home     string // home directory; "" if unknown
@@ -133,6 +136,32 @@ func (r *Results) Write(b []byte) (int, error) {
 // Columns implements display.Terminal.
 func (r *Results) Columns() int { return r.Width }
 
+// ProtectSecretOutput is for a command that prints a secret. Under the usual umask, "> FILE" creates a
+// file that all users can read. A script may rely on that, so it gets only a warning.
+func (e *Env) ProtectSecretOutput() {
+	out := e.Out
+	if results, ok := out.(*Results); ok {
+		out = results.W
+	}
+	file, ok := out.(*os.File)
+	if !ok || runtime.GOOS == "windows" { // where the mode does not show who can read a file
+		return
+	}
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Mode().Perm()&0o044 == 0 {
+		return
+	}
+
+	if e.InTTY && file.Chmod(info.Mode().Perm()&0o700) == nil {
+		e.Notes([]string{"the file contains a secret, so it is now readable only by its owner"})
+		return
+	}
+	e.WarningLines([]fleet.Warning{{
+		Message: "the output contains a secret, and its file is readable by other users",
+		Remedy:  "restrict it with: chmod go= FILE",
+	}})
+}
+
 // Outcome combines the command's error with any write error, which may have caused it.
 func (r *Results) Outcome(err error) error {
 	if r.err == nil {
@@ -175,11 +204,11 @@ func (e *Env) Fail(err error) int {
 	return ExitCode(err)
 }
 
-// printErrorLine prints text to stderr after a prefix. The text can quote arguments and the
-// responses of hosts, so it is redacted and escaped.
+// printErrorLine prints text to stderr after a prefix as wide as "error: ". The text can quote
+// arguments and the responses of hosts, so it is redacted and escaped.
 func (e *Env) printErrorLine(prefix, text string) {
 	safe := display.Escape(display.WithoutSecrets(text))
-	fmt.Fprintf(e.Err, "%s%s\n", prefix, indentRest(safe))
+	fmt.Fprintf(e.Err, "%s%s\n", prefix, e.Wrap(len("error: "), indentRest(safe)))
 }
 
 // indentRest indents all lines after the first.

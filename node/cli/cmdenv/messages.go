@@ -22,10 +22,11 @@ func (e *Env) IgnoreNotFound(err error) error {
 
 // WarningLines writes warnings and their remedies to stderr.
 func (e *Env) WarningLines(warnings []fleet.Warning) {
+	fit := func(text string) string { return e.Wrap(len("WARNING  "), display.EscapeCell(text)) }
 	for _, warning := range warnings {
-		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Yellow, "WARNING"), display.EscapeCell(warning.Message))
+		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Yellow, "WARNING"), fit(warning.Message))
 		if warning.Remedy != "" {
-			fmt.Fprintf(e.Err, "         %s\n", display.EscapeCell(warning.Remedy))
+			fmt.Fprintf(e.Err, "         %s\n", fit(warning.Remedy))
 		}
 	}
 }
@@ -33,7 +34,7 @@ func (e *Env) WarningLines(warnings []fleet.Warning) {
 // Notes writes informational notes to stderr.
 func (e *Env) Notes(all []string) {
 	for _, n := range all {
-		fmt.Fprintf(e.Err, "note: %s\n", display.EscapeCell(n))
+		fmt.Fprintf(e.Err, "note: %s\n", e.Wrap(len("note: "), display.EscapeCell(n)))
 	}
 }
 

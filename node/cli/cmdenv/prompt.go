@@ -32,12 +32,19 @@ func (e *Env) Confirm(question string) error {
 
 // Ask returns the answer to a question, in lower case.
 func (e *Env) Ask(question string) (string, error) {
-	fmt.Fprintf(e.Err, "%s [y/N] ", display.Escape(question))
-	answer, err := bufio.NewReader(bounded.Reader(e.In, MaxTypedLine)).ReadString('\n')
+	fmt.Fprint(e.Err, e.Wrap(0, display.Escape(question)+" [y/N]"), " ")
+	answer, err := e.readLine()
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read the answer: %w", err)
 	}
-	return strings.ToLower(strings.TrimSpace(answer)), nil
+	return strings.ToLower(answer), nil
+}
+
+// readLine returns the next line of stdin, without surrounding space. At the end of the input, it
+// returns what precedes that, and io.EOF.
+func (e *Env) readLine() (string, error) {
+	line, err := bufio.NewReader(bounded.Reader(e.In, MaxTypedLine)).ReadString('\n')
+	return strings.TrimSpace(line), err
 }
 
 // RequireYes fails unless an answer from Ask is "y" or "yes".
@@ -150,7 +157,7 @@ func (e *Env) ConfirmUnlessYes(c *cli.Context, question string) error {
 }
 
 // Say writes one line of untrusted text to stderr.
-func (e *Env) Say(text string) { fmt.Fprintln(e.Err, display.EscapeCell(text)) }
+func (e *Env) Say(text string) { fmt.Fprintln(e.Err, e.Wrap(0, display.EscapeCell(text))) }
 
 // WhileWaiting prints text unless the returned function is called within a few seconds.
 func (e *Env) WhileWaiting(text string) (finished func()) {

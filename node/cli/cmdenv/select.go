@@ -33,6 +33,14 @@ func SelectFlags() []cli.Flag {
 	}
 }
 
+// SelectArgument turns a command's optional argument SET into --node, because ReadSelection reads only flags.
+func SelectArgument(c *cli.Context) error {
+	if set := c.Args().First(); set != "" {
+		return c.Set(Opt.Node.Name, set)
+	}
+	return nil
+}
+
 // ReadSelection reads the host selection flags.
 func ReadSelection(c *cli.Context) (targets.Selector, error) {
 	return ReadSelectionExcept(c, Opt.Exclude.Get(c))

@@ -113,7 +113,7 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 		return nil
 	}
 
-	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(unconfirmed), id)
+	env.Tellf("cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(unconfirmed), id)
 	interrupted := errors.Is(untilSignal.Err(), context.Canceled) // by a signal, and not by --timeout
 	switch {
 	case interrupted:

@@ -44,7 +44,7 @@ const maxRunningShown = 5
 // reportNothingCancelled explains a cancellation that came too late. After "last", it lists the
 // commands that the user may have meant.
 func reportNothingCancelled(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID) {
-	fmt.Fprintf(env.Err, "nothing to cancel: command %.8s has already finished on these hosts\n", id)
+	env.Tellf("nothing to cancel: command %.8s has already finished on these hosts\n", id)
 	if c.Args().First() != run.Last {
 		return
 	}

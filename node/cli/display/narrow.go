@@ -38,7 +38,7 @@ type narrowLayout struct {
 }
 
 var narrowLayouts = []narrowLayout{
-	{leading: "NAME ID", keep: "LABELS", room: 40, optional: []string{"REACH", "HEARD", "VERSION", "ENROLLED", "ADDRESS"}},
+	{leading: "NAME ID", keep: "LABELS", room: 40, optional: []string{"ID", "HEARD", "VERSION", "ENROLLED", "ADDRESS", "REACH"}},
 	{leading: "COMMAND REQUESTED", keep: "WHAT", room: 20, optional: []string{"DONE", "BY", "REQUESTED"}},
 }
 

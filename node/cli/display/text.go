@@ -61,6 +61,15 @@ func Until(now time.Time, at fleet.Instant) string {
 	return "in " + Short(d)
 }
 
+// UntilInYears is like Until for a time that can be decades away.
+func UntilInYears(now time.Time, at fleet.Instant) string {
+	const year = 365 * 24 * time.Hour
+	if years := int(time.Unix(0, at.Nanos()).Sub(now) / year); years >= 2 {
+		return "in " + Count(years, "year")
+	}
+	return Until(now, at)
+}
+
 // JoinNonEmpty joins the parts that are not empty.
 func JoinNonEmpty(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)

@@ -50,7 +50,7 @@ func diffHosts(env *cmdenv.Env, c *cli.Context, _ *client.Client, plan *folders.
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(env.Err, "%s: %d would change, %d unchanged, %d not fully checked, %d failed\n", display.Count(len(previews), "check"),
+	env.Tellf("%s: %d would change, %d unchanged, %d not fully checked, %d failed\n", display.Count(len(previews), "check"),
 		counts[associations.WouldChange], counts[associations.NoChange], counts[associations.NotChecked], counts[associations.CheckFailed])
 	env.WarningLines(plan.Warnings())
 

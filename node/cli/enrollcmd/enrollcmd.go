@@ -1,8 +1,9 @@
-// Package enrollcmd has "fleet enroll", which installs fleet on hosts over ssh.
+// Package enrollcmd has "fleet enroll" and "fleet unenroll", which install and remove fleet over ssh.
 package enrollcmd
 
 import (
 	"fmt"
+	"maps"
 
 	"github.com/urfave/cli/v2"
 
@@ -16,7 +17,9 @@ import (
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	AskSudo, ForwardAgent, OpenFirewall, Passphrase flagdef.Bool
+	All, AskPass, AskSudo, Force, ForwardAgent, OpenFirewall, Passphrase flagdef.Bool
+
+	AdvertiseSSH flagdef.Bool `flag:"advertise-ssh"`
 
 	Concurrency flagdef.Int
 
@@ -34,13 +37,14 @@ func EnrollCommand(env *cmdenv.Env) *cli.Command {
 		Usage: "install fleet on hosts over ssh, in a new fleet or yours",
 		Description: `Check all hosts, install and join those that pass, and run a test command on each. This
 uses your ssh and its configuration, and sudo unless you log in as root. After a failure
-or an interruption, repeat the command to finish. Members are only tested, and hosts of
-another fleet are never changed.
+or an interruption, repeat the command to finish. Members get the labels that they lack,
+and hosts of another fleet are never changed.
 
 A DESTINATION is a host or node set with an optional USER@, or @./FILE for a list of
 them. With --inventory, it selects some of the inventory's hosts, and can be @GROUP.
 
-With --new, the root key and your credential are created on this machine and stay here.
+With --new, nothing is created until all voters pass the checks. The root key and your
+credential are created on this machine and stay here.
 
 Examples:
   fleet enroll --new acme --root-key acme.key 'host[1-3]'
@@ -54,17 +58,25 @@ Exit codes: 0 success, 1 failed, 2 some hosts failed, 3 no quorum, 4 permission 
 			cmdenv.Opt.RootKey.Define("with --new, write the root key to `FILE`"),
 			opt.Passphrase.Define("with --new, encrypt the root key with a passphrase, prompted for or read from the file named by " + cmdenv.PassphraseFile),
 			opt.Voters.Define("with --new, the node `SET` of one, three or five voters (default: all of one or three hosts)"),
-			opt.Inventory.Define("Ansible inventory `FILE`, in INI or YAML; each group becomes a label group/NAME=true", "i"),
-			opt.SetLabel.Define("give each new host the label `KEY=VALUE`; may be repeated"),
-			opt.AskSudo.Define("prompt for the sudo password; or put it in the file named by "+sudoPasswordFile, "K"),
-			opt.ForwardAgent.Define("forward your ssh agent, if sudo authenticates with it; the hosts can then use all of its keys"),
-			opt.SSHOption.Define("pass `OPTION` to ssh -o, such as ProxyJump=bastion; may be repeated"),
+			opt.AdvertiseSSH.Define("with --new, let the voters advertise the addresses at which ssh reaches them (default: that of their default route)"),
+			opt.Inventory.Define("Ansible inventory `FILE`, in INI or YAML; each group becomes a label group/NAME=true, which @NAME selects", "i"),
+			opt.SetLabel.Define("give each host the label `KEY=VALUE`; may be repeated"),
 			opt.Binary.Define("install this fleet binary `FILE` on hosts of its architecture; may be repeated (default: this binary)"),
 			opt.OpenFirewall.Define("open fleet's port where ufw or firewalld is active"),
-			opt.Concurrency.Default(enroll.DefaultConcurrency).Define(fmt.Sprintf("work on `N` hosts at once (default %d)", enroll.DefaultConcurrency)),
-			cmdenv.Opt.DryRun.Define("stop after the checks"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+		}, sshRunFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.AnyArgs, cmdenv.WithFormatCheck(enrollHosts))
+}
+
+// sshRunFlags returns the flags that enroll and unenroll share.
+func sshRunFlags() []cli.Flag {
+	return []cli.Flag{
+		opt.AskPass.Define("prompt for the ssh password of hosts that accept none of your keys; or put it in the file named by "+sshPasswordFile, "k"),
+		opt.AskSudo.Define("prompt for the sudo password; or put it in the file named by "+sudoPasswordFile, "K"),
+		opt.ForwardAgent.Define("forward your ssh agent, if sudo authenticates with it; the hosts can then use all of its keys"),
+		opt.SSHOption.Define("pass `OPTION` to ssh -o, such as ProxyJump=bastion; may be repeated"),
+		opt.Concurrency.Default(enroll.DefaultConcurrency).Define(fmt.Sprintf("work on `N` hosts at once (default %d)", enroll.DefaultConcurrency)),
+		cmdenv.Opt.DryRun.Define("stop after the checks"),
+	}
 }
 
 func enrollHosts(env *cmdenv.Env, c *cli.Context) error {
@@ -78,47 +90,37 @@ func enrollHosts(env *cmdenv.Env, c *cli.Context) error {
 	env.IgnoreBrokenPipe()
 	env.Sent = true
 	result, runErr := enroll.Run(c.Context, *options)
-	progress.clear()
+	progress.reportProblems(result)
 	if result == nil {
 		return runErr
 	}
 
-	if err := printResult(env, c, result); err != nil {
+	writeLabelChanges(env, result, options.DryRun)
+	if err := printResult(env, c, result, summary(result, options.DryRun)); err != nil {
 		return err
 	}
-	if runErr != nil {
-		return runErr
-	}
-	if len(result.In(enroll.Failed)) > 0 {
-		return cmdenv.ExitError(cmdenv.ExitSome)
-	}
-	return nil
+	return exitStatus(result, runErr)
 }
 
-func readOptions(env *cmdenv.Env, c *cli.Context) (_ *enroll.Options, err error) {
-	options := &enroll.Options{
-		Concurrency:  opt.Concurrency.Get(c),
-		OpenFirewall: opt.OpenFirewall.Get(c),
-		DryRun:       cmdenv.Opt.DryRun.Get(c),
-		Now:          env.Now,
+func exitStatus(result *enroll.Result, runErr error) error {
+	if runErr == nil && len(result.In(enroll.Failed)) > 0 {
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
+	return runErr
+}
+
+// readSharedOptions reads the options of both enroll and unenroll. It does not prompt.
+func readSharedOptions(env *cmdenv.Env, c *cli.Context) (_ *enroll.Options, err error) {
+	options := &enroll.Options{Concurrency: opt.Concurrency.Get(c), DryRun: cmdenv.Opt.DryRun.Get(c), Now: env.Now}
 	if options.Concurrency < 1 {
 		return nil, cmdenv.Usagef("invalid --concurrency %d: expected at least 1", options.Concurrency)
 	}
-
 	options.Targets, err = readTargets(env, c)
-	if err != nil {
-		return nil, err
-	}
-	if opt.New.IsSet(c) {
-		err = useNewFleet(env, c, options)
-	} else {
-		err = useCurrentFleet(env, c, options)
-	}
-	if err != nil {
-		return nil, err
-	}
+	return options, err
+}
 
+// prepareLogins finds the binaries, asks for the passwords, and completes the targets.
+func prepareLogins(env *cmdenv.Env, c *cli.Context, options *enroll.Options) (*logins, error) {
 	program, err := env.Program()
 	if err != nil {
 		return nil, fmt.Errorf("locate this binary: %w", err)
@@ -128,22 +130,57 @@ func readOptions(env *cmdenv.Env, c *cli.Context) (_ *enroll.Options, err error)
 		return nil, err
 	}
 
-	if err := setSudoPassword(env, c, options.Targets); err != nil {
+	settings, err := readLogins(env, c, program)
+	if err != nil {
 		return nil, err
 	}
-	return options, nil
+	for i := range options.Targets {
+		settings.apply(&options.Targets[i])
+	}
+	return settings, nil
+}
+
+func readOptions(env *cmdenv.Env, c *cli.Context) (*enroll.Options, error) {
+	labels, err := readLabels(c)
+	if err != nil {
+		return nil, err
+	}
+	options, err := readSharedOptions(env, c)
+	if err != nil {
+		return nil, err
+	}
+	if len(options.Targets) == 0 {
+		return nil, cmdenv.Usagef("no hosts to enroll").WithHint("name them, as in 'web[01-20]', or use --inventory FILE")
+	}
+	options.OpenFirewall = opt.OpenFirewall.Get(c)
+	for _, target := range options.Targets {
+		maps.Copy(target.Labels, labels)
+	}
+
+	if opt.New.IsSet(c) {
+		err = useNewFleet(env, c, options)
+	} else {
+		err = useCurrentFleet(env, c, options)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = prepareLogins(env, c, options)
+	return options, err
 }
 
 func useCurrentFleet(env *cmdenv.Env, c *cli.Context, options *enroll.Options) (err error) {
-	if flagdef.AnySet(c, cmdenv.Opt.RootKey, opt.Voters, opt.Passphrase) {
-		return cmdenv.Usagef("--root-key, --voters and --passphrase require --new").
-			WithHint("to add voters to an existing fleet, enroll the hosts and run fleet quorum add")
+	if flagdef.AnySet(c, cmdenv.Opt.RootKey, opt.Voters, opt.Passphrase, opt.AdvertiseSSH) {
+		return cmdenv.Usagef("--root-key, --voters, --passphrase and --advertise-ssh require --new").
+			WithHint("to add voters to an existing fleet, enroll the hosts and run fleet quorum add; " +
+				"if you have lost your credential, run: fleet login HOST --root-key FILE")
 	}
 
 	options.Credential, options.CredentialPath, options.Client, err = env.ClientOptions(c)
 	if cmdenv.IsNoCredential(err) {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).
-			WithHint("create a fleet with --new NAME --root-key FILE, or first run fleet login")
+			WithHint("create a fleet with --new NAME --root-key FILE, or first run fleet login; if you have lost your credential, run: fleet login HOST --root-key FILE")
 	}
 	return err
 }
@@ -174,6 +211,8 @@ func useNewFleet(env *cmdenv.Env, c *cli.Context, options *enroll.Options) error
 		Credentials: env.Store(),
 		OpenRootKey: func() (*identity.RootKeyFile, identity.PrivateKey, error) { return env.OpenRootKey(c) },
 		Unlock:      env.Unlock,
+
+		AdvertiseSSH: opt.AdvertiseSSH.Get(c),
 	}
 
 	wantsPassphrase := opt.Passphrase.Get(c) || env.Getenv(cmdenv.PassphraseFile) != ""

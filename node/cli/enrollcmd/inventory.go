@@ -3,22 +3,22 @@ package enrollcmd
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/operator/enroll"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/ansibleinventory"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/openssh"
 )
 
-// A host can be in many groups, so each is a label of its own. The prefix keeps a group from being
-// mistaken for a label that a role or a patch baseline uses.
 const (
-	groupLabelPrefix = "group/"
-	groupLabelValue  = "true"
+	groupLabelPrefix = targets.GroupLabelPrefix
+	groupLabelValue  = targets.GroupLabelValue
 )
 
 // sshFlags maps variables to the flags of ssh. Here and below, synonyms are in the order of their
@@ -65,7 +65,9 @@ func inventoryTargets(path string, sets []string) ([]enroll.Target, error) {
 	var targets []enroll.Target
 	labels := groupLabels{}
 	for _, host := range hosts {
-		targets = append(targets, targetOf(host, labels))
+		target := targetOf(host, labels)
+		target.Inventory = filepath.Base(path)
+		targets = append(targets, target)
 	}
 	return targets, nil
 }
@@ -178,9 +180,13 @@ func targetOf(host ansibleinventory.Host, labels groupLabels) enroll.Target {
 			target.Err = label.err
 		}
 		target.Labels[label.key] = groupLabelValue
+		target.Groups = append(target.Groups, label.key)
 	}
 
-	// A password from a vault or a template cannot be read. If sudo needs it, that error asks for --ask-sudo.
+	// A password from a vault or a template cannot be read. If it is needed, that error names the flag.
+	if password, err := host.Var("ansible_ssh_password", "ansible_ssh_pass", "ansible_password"); err == nil {
+		target.SSH.Password.Text = password
+	}
 	if password, err := host.Var("ansible_sudo_pass", "ansible_become_pass", "ansible_become_password"); err == nil {
 		target.SudoPassword = password
 	}

@@ -1,9 +1,8 @@
 package enrollcmd
 
 import (
-	"maps"
+	"net"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -16,66 +15,18 @@ import (
 	"fleet/node/system/openssh"
 )
 
-// sudoPasswordFile is the variable that names a file with the sudo password.
-const sudoPasswordFile = "FLEET_SUDO_PASSWORD_FILE"
-
 const maxHostFile = 1 << 20
 
-// readTargets returns the hosts that the command line names, with their labels and ssh options.
+// readTargets returns the hosts that the command line names.
 func readTargets(env *cmdenv.Env, c *cli.Context) ([]enroll.Target, error) {
-	labels, err := readLabels(c)
-	if err != nil {
-		return nil, err
-	}
 	sets, err := readDestinations(env, c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
-
-	var targets []enroll.Target
 	if opt.Inventory.IsSet(c) {
-		targets, err = inventoryTargets(opt.Inventory.Get(c), sets)
-	} else {
-		targets, err = namedTargets(sets)
+		return inventoryTargets(opt.Inventory.Get(c), sets)
 	}
-	if err != nil {
-		return nil, err
-	}
-	if len(targets) == 0 {
-		return nil, cmdenv.Usagef("no hosts to enroll").WithHint("name them, as in 'web[01-20]', or use --inventory FILE")
-	}
-
-	sshOptions := opt.SSHOption.Get(c)
-	var sshArgs []string
-	for _, option := range sshOptions {
-		sshArgs = append(sshArgs, "-o", option)
-	}
-
-	// Only the command line can allow a forwarding. An inventory or ssh configuration serves other purposes too.
-	forwardAgent := opt.ForwardAgent.Get(c) || enables(sshOptions, "ForwardAgent")
-	delegateKerberos := enables(sshOptions, "GSSAPIDelegateCredentials")
-
-	for i := range targets {
-		target := &targets[i]
-		target.SSH.Args = slices.Concat(sshArgs, target.SSH.Args) // ssh uses the first value of an option
-		target.SSH.ForwardAgent = forwardAgent
-		target.SSH.DelegateKerberos = delegateKerberos
-		maps.Copy(target.Labels, labels)
-	}
-	return targets, nil
-}
-
-// enables reports whether ssh options, each NAME=VALUE or NAME VALUE, turn a setting on. Besides yes,
-// the value can be the path of an agent's socket.
-func enables(sshOptions []string, name string) bool {
-	isSeparator := func(r rune) bool { return strings.ContainsRune("= \t\"'", r) }
-	for _, option := range sshOptions {
-		words := strings.FieldsFunc(strings.ToLower(option), isSeparator)
-		if len(words) > 1 && strings.EqualFold(words[0], name) {
-			return words[1] != "no" && words[1] != "false"
-		}
-	}
-	return false
+	return namedTargets(sets)
 }
 
 func readLabels(c *cli.Context) (map[string]string, error) {
@@ -154,35 +105,16 @@ func expandHosts(set string) ([]string, error) {
 	if _, err := netip.ParseAddr(set); err == nil {
 		return []string{set}, nil
 	}
-	return nodeset.Expand(set, fleet.MaxHosts, nodeset.Fleet{})
-}
 
-// setSudoPassword gives the operator's password to the targets that have none from an inventory.
-func setSudoPassword(env *cmdenv.Env, c *cli.Context, targets []enroll.Target) error {
-	password, err := readSudoPassword(env, c)
-	if err != nil {
-		return err
+	names, err := nodeset.Expand(set, fleet.MaxHosts, nodeset.Fleet{})
+	if err == nil {
+		return names, nil
 	}
-	for i := range targets {
-		if targets[i].SudoPassword == "" {
-			targets[i].SudoPassword = string(password)
-		}
+	if advice := enroll.FileAdvice(set); advice != "" {
+		return nil, cmdenv.Usagef("%s is not a host name", set).WithHint("%s", advice)
 	}
-	return nil
-}
-
-func readSudoPassword(env *cmdenv.Env, c *cli.Context) ([]byte, error) {
-	if path := env.Getenv(sudoPasswordFile); path != "" {
-		return env.ReadPassphrase(sudoPasswordFile, path)
+	if host, port, splitErr := net.SplitHostPort(set); splitErr == nil {
+		return nil, cmdenv.Usagef("%s: a destination has no port", set).WithHint("write it as: %s --ssh-option Port=%s", host, port)
 	}
-	if !opt.AskSudo.Get(c) {
-		return nil, nil
-	}
-
-	password, err := env.Secret("sudo password: ")
-	if err != nil {
-		return nil, cmdenv.Usagef("--ask-sudo: %v", err).
-			WithHint("put the password in a file and set %s to its path", sudoPasswordFile)
-	}
-	return password, nil
+	return nil, err
 }

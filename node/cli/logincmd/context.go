@@ -243,7 +243,7 @@ func deleteKeys(env *cmdenv.Env, c *cli.Context, names []string) error {
 			fmt.Fprintf(env.Err, "%s deleted\n", env.Tilde(path))
 			continue
 		}
-		fmt.Fprintf(env.Err, "%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
+		env.Tellf("%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
 			env.Tilde(path), cred.Name, cred.Operator, cred.Operator)
 	}
 	return nil

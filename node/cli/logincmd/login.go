@@ -17,8 +17,8 @@ import (
 )
 
 // This file has the start and the end of "fleet login". In between, the user gets a credential either
-// with their own key (loginkey.go) or through single sign-on (loginsso.go). The credential is saved
-// on this machine under a name, and is then called a context.
+// with their own key (loginkey.go, loginroot.go) or through single sign-on (loginsso.go). The credential
+// is saved on this machine under a name, and is then called a context.
 
 // The default and the maximum of --timeout.
 const (
@@ -34,11 +34,14 @@ func LoginCommand(env *cmdenv.Env) *cli.Command {
 administrator must run to add it, and wait. After Ctrl-C, run login again to continue
 with the same key.
 
-HOST is a voter's name or IP[:PORT], and is optional on a fleet host for root and the
-group fleet. Compare the root key fingerprint with the fleet ID in another operator's
-"fleet context show" or "fleet status", or pass the ID with --fleet. A host that cannot
-authenticate under that root key is rejected. Pass the floor that "fleet context show"
-prints with --trust-floor, so that a stolen former voter is rejected too.
+HOST is a voter's name, ssh alias or IP[:PORT], and is optional on a fleet host for root
+and the group fleet. Compare the root key fingerprint with the fleet ID in another
+operator's "fleet context show" or "fleet status", or pass the ID with --fleet. A host
+that cannot authenticate under that root key is rejected. Pass the floor that "fleet
+context show" prints with --trust-floor, so that a stolen former voter is rejected too.
+
+--root-key needs no administrator: it makes you one, as after you have lost your
+credential. The root key signs the request, and does not leave this machine.
 
 --key-file imports an existing private key, or a complete credential such as the one
 that "fleet init" wrote.
@@ -61,6 +64,7 @@ Examples:
   fleet login host1 --ssh-agent
   fleet login host1 --ssh-key ~/.ssh/id_ed25519.pub
   fleet login host1 --passphrase
+  fleet login host1 --root-key /media/usb/acme.root
   fleet login --key-file /media/usb/ada.credential
   fleet login --sso host1
   fleet login --sso
@@ -72,6 +76,7 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 			opt.Fleet.Define("expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet", "root"),
 			cmdenv.TrustFloorFlag(),
 			cmdenv.Opt.Context.Define("save the context as `NAME` (default: the fleet's name)"),
+			cmdenv.Opt.RootKey.Define("become an administrator with the fleet's root key in `FILE`"),
 			opt.KeyFile.Define("use the credential or PEM Ed25519 key in `FILE` instead of a new key"),
 			opt.SSHAgent.Define("use the only Ed25519 key in ssh-agent instead of a new key"),
 			opt.SSHKey.Define("use the `KEY` in ssh-agent with this fingerprint, comment or .pub file; implies --ssh-agent"),

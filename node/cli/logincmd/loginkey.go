@@ -42,12 +42,28 @@ func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait tim
 		if err != nil {
 			return err
 		}
+		if cred != nil && cmdenv.Opt.RootKey.IsSet(c) {
+			return cmdenv.Usagef("--root-key cannot be used with a credential: %s already names the operator", path)
+		}
 		if cred != nil {
 			return loginWithCredential(env, c, l, path, *cred)
 		}
 		own = key
 	}
+
+	if cmdenv.Opt.RootKey.IsSet(c) {
+		return loginWithRootKey(env, c, l, own, wait)
+	}
 	return requestAdmission(env, c, l, own, wait)
+}
+
+// defaultOperatorName returns user@host.
+func defaultOperatorName(env *cmdenv.Env) string {
+	host, err := env.Hostname()
+	if err != nil {
+		host = "unknown"
+	}
+	return string(cmdenv.OperatorName(host))
 }
 
 // requestAdmission shows the command with which an administrator adds a key to the fleet, and
@@ -58,12 +74,7 @@ func requestAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login, own 
 	if err != nil {
 		return err
 	}
-	host, err := env.Hostname()
-	if err != nil {
-		host = "unknown"
-	}
-	defaultName := string(cmdenv.OperatorName(host))
-	cred, pendingFile, err := l.Begin(t, opt.Operator.Get(c), defaultName, own)
+	cred, pendingFile, err := l.Begin(t, opt.Operator.Get(c), defaultOperatorName(env), own)
 	if err != nil {
 		return err
 	}
@@ -144,7 +155,7 @@ func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login,
 			env.Say("the quorum is not responding; retrying")
 			return
 		}
-		fmt.Fprintf(env.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
+		env.Tellf("operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nif you have the root key, press Ctrl-C and add --root-key FILE\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
 			cred.Operator, cred.Key.Public().ID(), command, grantHint, display.Short(wait))
 	}
 	admitted, err := l.Wait(ctx, cred, t.Addresses, showProgress)

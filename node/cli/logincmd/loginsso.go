@@ -37,10 +37,13 @@ func signOnFlags() []cli.Flag {
 }
 
 func checkLoginFlags(c *cli.Context) error {
-	for _, name := range flagdef.Names(opt.Operator, opt.KeyFile, opt.NoWait, opt.SSHAgent, opt.SSHKey, opt.Passphrase) {
+	for _, name := range flagdef.Names(opt.Operator, opt.KeyFile, opt.NoWait, opt.SSHAgent, opt.SSHKey, opt.Passphrase, cmdenv.Opt.RootKey) {
 		if opt.SSO.Get(c) && c.IsSet(name) {
 			return cmdenv.Usagef("--%s cannot be used with --sso", name)
 		}
+	}
+	if cmdenv.Opt.RootKey.IsSet(c) && opt.NoWait.Get(c) {
+		return cmdenv.Usagef("--no-wait cannot be used with --root-key, which needs no administrator")
 	}
 	if usesAgent(c) && (opt.KeyFile.IsSet(c) || opt.Passphrase.Get(c)) {
 		return cmdenv.Usagef("--key-file and --passphrase cannot be used with a key in ssh-agent")

@@ -111,6 +111,9 @@ func activationCreate(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer api.Close()
 
+	if o.TokenFile == "" {
+		env.ProtectSecretOutput()
+	}
 	if opt.Script.Get(c) {
 		return createJoinScript(env, c, api, *o)
 	}
@@ -195,12 +198,12 @@ func printActivation(env *cmdenv.Env, c *cli.Context, token identity.JoinToken, 
 	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
 		if path == "" {
 			fmt.Fprintln(w, r.Token)
-			fmt.Fprintf(env.Err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
+			env.Tellf("created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
 				"  fleet join\n", r.ActivationId)
 			return
 		}
 		fmt.Fprintln(w, r.ActivationId)
-		fmt.Fprintf(env.Err, "token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
+		env.Tellf("token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
 	}})
 }
 

@@ -48,7 +48,7 @@ func createJoinScript(env *cmdenv.Env, c *cli.Context, api *client.Client, optio
 
 	result := scriptResult{ActivationId: string(made.Token.Activation), Platforms: binaries.Platforms(), Script: script}
 	noteActivation(env, made)
-	fmt.Fprintf(env.Err, "created activation %s; the script contains its token, so keep it secret\n", result.ActivationId)
+	env.Tellf("created activation %s; the script contains its token, so keep it secret\n", result.ActivationId)
 	fmt.Fprintf(env.Err, "run it as root on the new host; it can install fleet on %s\n", strings.Join(result.Platforms, " and "))
 	return env.Print(c, cmdenv.Result{Value: result, Table: func(w io.Writer) { fmt.Fprint(w, script) }})
 }

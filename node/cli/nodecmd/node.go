@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
 )
 
 // NodeCommand returns "fleet node".
@@ -194,8 +195,12 @@ func warnOfHostProblems(env *cmdenv.Env, nodes []fleet.NodeView) {
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(hostsByCode)) {
+		problem := code
+		if kind, known := warning.Of(code); known {
+			problem = fmt.Sprintf("%s (%s)", kind.Title, code)
+		}
 		env.WarningLines([]fleet.Warning{{
-			Message: nodeset.Fold(hostsByCode[code]) + ": " + code,
+			Message: nodeset.Fold(hostsByCode[code]) + ": " + problem,
 			Remedy:  "for details, run fleet status on the host",
 		}})
 	}
@@ -213,7 +218,7 @@ func printLocalNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error 
 	}
 
 	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
-	fmt.Fprintf(env.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", display.Ago(env.Now(), local.AsOf))
+	env.Tellf("showing this host's local copy, last confirmed %s (no operator credential)\n", display.Ago(env.Now(), local.AsOf))
 	return env.Print(c, cmdenv.Result{Value: local, Names: names, Table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
 		t := display.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")

@@ -197,11 +197,8 @@ func connectPatchView(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, er
 		return nil, err
 	}
 
-	// ReadSelection reads only flags, so the argument and the default are turned into flags.
-	if set := c.Args().First(); set != "" {
-		if err := c.Set(cmdenv.Opt.Node.Name, set); err != nil {
-			return nil, err
-		}
+	if err := cmdenv.SelectArgument(c); err != nil {
+		return nil, err
 	}
 	if all && !cmdenv.SelectsHosts(c) {
 		if err := c.Set(cmdenv.Opt.All.Name, "true"); err != nil {

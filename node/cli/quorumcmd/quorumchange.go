@@ -66,7 +66,7 @@ func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *voter
 	// The number of voters must be odd, so a surplus host stays eligible until it has a partner.
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
 		nextOddSize := len(plan.Voters) + 2
-		fmt.Fprintf(env.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
+		env.Tellf("eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
 			display.EscapeCell(nameList(plan.Eligible, r.Names)), nextOddSize, r.File.Path)
 	}
 	return printCommitted(env, c, r.API, done)

@@ -26,7 +26,7 @@ func quorumLs(env *cmdenv.Env, c *cli.Context) error {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
 		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			fmt.Fprintf(env.Err, "%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(h.Message))
+			env.Tellf("%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(h.Message))
 			return showQuorum(env, c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}
@@ -94,8 +94,8 @@ func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, br
 			online = "yes"
 		}
 		expires := ""
-		if m.CertificateExpires != 0 {
-			expires = display.Until(env.Now(), m.CertificateExpires)
+		if at := m.CertificateExpires; at != 0 {
+			expires = env.Wording(display.Until(env.Now(), at), display.UntilInYears(env.Now(), at))
 		}
 
 		if brief {

@@ -278,7 +278,7 @@ func WriteFailures(env *cmdenv.Env, w io.Writer, a *run.Answers) {
 		}
 		fmt.Fprintf(w, "  %s\n", line)
 		if f.Remedy != "" {
-			fmt.Fprintf(w, "    %s\n", display.EscapeCell(f.Remedy))
+			fmt.Fprintln(w, env.Wrap(0, "    "+display.EscapeCell(f.Remedy)))
 		}
 	}
 

@@ -127,8 +127,8 @@ func ReportAlterations(env *cmdenv.Env, a *Alterations, id fleet.CommandID) (cor
 
 	host := display.EscapeCell(a.binaryHost)
 	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, cmdenv.Red, "error:"), host)
-	fmt.Fprintf(env.Err, "  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
-	fmt.Fprintf(env.Err, "  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
+	env.Tellf("  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
+	env.Tellf("  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
 	return true
 }
 

@@ -2,7 +2,6 @@ package remoterun
 
 import (
 	"context"
-	"fmt"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
@@ -30,7 +29,7 @@ func RecentCommands(key string, filters []ssm.CommandFilter) cmdenv.CompleteFunc
 // AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.
 func AwaitCancelled(ctx context.Context, env *cmdenv.Env, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
-		fmt.Fprintf(env.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+		env.Tellf("waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
 			display.EscapeCell(cmdenv.FirstOf(nodeset.Fold(missing), "the hosts")))
 	})
 }

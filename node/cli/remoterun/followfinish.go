@@ -161,7 +161,7 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 // reportDetached explains a wait that ended before the command did.
 func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
-		fmt.Fprintf(env.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
+		env.Tellf("the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {
 		return cmdenv.ExitError(cmdenv.ExitFailed)

@@ -27,7 +27,7 @@ func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id strin
 	log := newStepLog(env, c, api)
 	r, err := executions.Wait(c.Context, api, id, log.handleUpdate)
 	if err != nil {
-		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", display.EscapeCell(id))
+		env.Tellf("run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
 	log.handleUpdate(r, nil) // the final state

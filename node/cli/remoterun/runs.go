@@ -72,7 +72,7 @@ func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) e
 		}
 	})
 	if err != nil {
-		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", display.EscapeCell(id))
+		env.Tellf("run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package remoterun
 
 import (
+	"os"
 	"slices"
 	"strings"
 
@@ -59,6 +60,8 @@ func readFromChosenSource(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 		return scriptFromFile(env, c, "-", "stdin", nil)
 	}
 
+	noteLocalScript(env, words[0])
+
 	// The words are the script, so it has no arguments.
 	text, shell, err := env.CommandLine(words, mode, Opt.Shell.Get(c))
 	if err != nil {
@@ -68,6 +71,16 @@ func readFromChosenSource(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 		return run.Script{}, err
 	}
 	return run.Script{Text: text, Shell: shell}, nil
+}
+
+// noteLocalScript tells a user at a terminal that a program such as ./check.sh is not sent to the hosts.
+func noteLocalScript(env *cmdenv.Env, program string) {
+	if !env.ErrTTY || !strings.HasPrefix(program, "./") {
+		return
+	}
+	if info, err := os.Stat(program); err == nil && info.Mode().IsRegular() {
+		env.Notes([]string{"the hosts look for " + program + " on their own disks; to send your file, use --script " + program})
+	}
 }
 
 // scriptFromFile reads a script from path, or from stdin for "-". source names it in errors.

@@ -6,6 +6,7 @@ package remoterun
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
@@ -33,6 +34,9 @@ func noteChosenShell(env *cmdenv.Env, a *Answers) {
 		if result.ResponseCode > 0 {
 			const note = "the script has the bash syntax %q, so it runs with bash; to use /bin/sh, pass --shell sh"
 			env.Notes([]string{fmt.Sprintf(note, display.WithoutSecrets(a.bashSyntax))})
+			if strings.Contains(result.Stderr.Text, ": line ") {
+				env.Notes([]string{"fleet added a first line to start bash, so subtract one from its line numbers"})
+			}
 			return
 		}
 	}

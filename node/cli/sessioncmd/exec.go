@@ -27,9 +27,15 @@ Examples:
 Exit codes: 0 success, otherwise the shell's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
-	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
-		return runInSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
-	})
+	}, cmdenv.MinArgs(1), shell)
+}
+
+func shell(env *cmdenv.Env, c *cli.Context) error {
+	if c.NArg() > 1 { // as with ssh
+		return cmdenv.Usagef("fleet shell does not take the argument %q", c.Args().Get(1)).
+			WithHint("run one command with: fleet exec %s -- %s", c.Args().First(), cmdenv.ExactLine(c.Args().Tail()))
+	}
+	return runInSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
 }
 
 // ExecCommand returns "fleet exec".
@@ -73,12 +79,14 @@ func exec(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	command := cmdenv.ExactLine(c.Args().Tail())
+	words := c.Args().Tail()
+	program := remoteProgram{command: cmdenv.ExactLine(words), unixCommand: cmdenv.LoginShellLine(words), terminal: opt.Tty.Get(c)}
 	if mode == cmdenv.ArgsJoin {
-		command = strings.Join(c.Args().Tail(), " ")
+		program.command = strings.Join(words, " ")
+		program.unixCommand = program.command
 	}
-	if strings.TrimSpace(command) == "" { // an empty command would open a shell
+	if strings.TrimSpace(program.command) == "" { // an empty command would open a shell
 		return cmdenv.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
-	return runInSession(env, c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
+	return runInSession(env, c, program)
 }

@@ -355,7 +355,7 @@ func auditorKeys(env *cmdenv.Env, c *cli.Context) ([]age.Identity, error) {
 
 func sessionReader(env *cmdenv.Env, api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: env.Now, Incomplete: func(voters []string) {
-		fmt.Fprintf(env.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
+		env.Tellf("warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
 			display.EscapeCell(strings.Join(voters, ", ")))
 	}}
 }

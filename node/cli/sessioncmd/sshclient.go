@@ -27,6 +27,8 @@ import (
 
 // remoteProgram is what shell or exec runs.
 type remoteProgram struct {
+	unixCommand string // replaces command if the host is known not to run Windows
+
 	command  string // "" is a login shell
 	terminal bool
 	modes    ssh.TerminalModes // local terminal modes, from before raw mode was set
@@ -54,6 +56,9 @@ func runInSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
 		return reportSessionExit(c.Context, env, err)
 	}
 
+	if session.IsUnix {
+		p.command = p.unixCommand
+	}
 	err = runRemote(c.Context, env, session, p)
 	return reportSessionExit(c.Context, env, err)
 }

@@ -50,7 +50,7 @@ func HardeningCommand(env *cmdenv.Env) *cli.Command {
 		Name: "hardening", Category: cmdenv.CategoryNouns, Usage: "check hosts against CIS, STIG and other SCAP profiles",
 		Subcommands: []*cli.Command{
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
-				Name: "scan", Usage: "scan hosts with their OpenSCAP",
+				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts with their OpenSCAP",
 				Description: `Each host needs oscap, and gets the content from the voters. The scan changes no settings.
 If --content is a local file, it is stored under its name first. To scan on a schedule, use
 the document Fleet-HardeningScan in an association or window.
@@ -65,7 +65,7 @@ Example:
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
 					cmdenv.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
 				}, cmdenv.SelectFlags(), cmdenv.RowsFlag(), cmdenv.ClientFlags()),
-			}, cmdenv.NoArgs, cmdenv.Connected(hardeningScan))),
+			}, cmdenv.OptionalArg, cmdenv.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
 				Description: "Example:\n  fleet hardening ls --label env=prod" + hardeningLsExits,
@@ -95,6 +95,9 @@ const (
 )
 
 func hardeningScan(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
+	if err := cmdenv.SelectArgument(c); err != nil {
+		return err
+	}
 	s := &hardening.Scan{
 		Content:     strings.TrimSpace(opt.Content.Get(c)),
 		MemoryMiB:   opt.Memory.Get(c),

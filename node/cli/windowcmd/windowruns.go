@@ -102,5 +102,5 @@ func windowStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func noteStopping(env *cmdenv.Env, id string) {
-	fmt.Fprintf(env.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", display.EscapeCell(id))
+	env.Tellf("stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", display.EscapeCell(id))
 }
