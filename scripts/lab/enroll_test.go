@@ -16,7 +16,7 @@ import (
 // Lab hosts share the machine's clock, and fleet enroll reads a host's time with date.
 const wrongDate = "#!/bin/sh\nexec /usr/bin/date -d '2 hours ago' \"$@\"\n"
 
-const recordingUFW = "#!/bin/sh\necho 'Status: active'\n[ \"$1\" = status ] || echo \"$*\" >>/run/ufw\n"
+const recordingUFW = "#!/bin/sh\necho 'Status: active'\n[ \"$1\" != allow ] || echo \"$*\" >>/run/ufw\n"
 
 func TestEnroll(t *testing.T) {
 	t.Parallel()
@@ -66,6 +66,14 @@ func (s *sshSite) enrollDespiteFaults() {
 		s.t.Fatal("the dry run left files behind")
 	}
 
+	// Nothing is created while a planned voter is off.
+	s.expect(create, 2, "host3 failed", "not created until all of its voters pass")
+	if s.laptop.HasFile("/root/acme.key") || first.HasFile("/usr/bin/fleet") {
+		s.t.Fatal("the fleet was created without one of its voters")
+	}
+	off.Boot()
+	off.WriteFile("/usr/bin/.fleet-enroll.before", "an upload from before the power loss")
+
 	s.interrupt(first, "before.*__enroll create", syscall.SIGKILL)
 	s.interrupt(first, "after.*__enroll create", syscall.SIGKILL)
 	s.expect(enrollLine("--new acme --root-key acme.key host2"), 1, "began to create fleet acme on host1")
@@ -76,14 +84,13 @@ func (s *sshSite) enrollDespiteFaults() {
 	// Use a copy of the credential, because it remembers the tunnel's address.
 	s.expect("cp /root/.config/fleet/acme /root/copy", 0)
 	s.expect("FLEET_ADDRESS=127.0.0.1 fleet activation ls -o name --credential /root/copy", 0, `^$`)
-	s.expect(create, 2, fmt.Sprintf("3 failed .*; 1 voter; a test command ran on %d\n", healthy))
+	s.expect(enrollLine("--new acme --root-key acme.key 'host[1-3]' --voters host2"), 1, "already exists with one voter")
+	s.expect(create, 2, fmt.Sprintf("2 failed .*; 3 voters; a test command ran on %d\n", healthy+1))
 
-	off.Boot()
-	off.WriteFile("/usr/bin/.fleet-enroll.before", "an upload from before the power loss")
 	wrongClock.Sh("rm /usr/local/bin/date").OK()
 	s.trustHostKey(changedKey)
 	s.expect(create, 0, "uses an ssh tunnel",
-		fmt.Sprintf("3 joined, %d already enrolled; 3 voters; a test command ran on %d\n", healthy, len(s.hosts)))
+		fmt.Sprintf("2 joined, %d already enrolled; 3 voters; a test command ran on %d\n", healthy+1, len(s.hosts)))
 
 	s.expect("grep -o '10.77.0.[0-9]*' /root/.config/fleet/acme | sort -u | wc -l", 0, `^3\n`)
 	s.expect("FLEET_ADDRESS=127.0.0.1 fleet node ls --label env=lab -o name | wc -l", 0, fmt.Sprintf("^%d\n", len(s.hosts)))
