@@ -98,7 +98,7 @@ func (r readings) effect() string {
 			}
 		case *syntax.Redirect:
 			switch node.Op {
-			case syntax.RdrOut, syntax.RdrAll, syntax.ClbOut:
+			case syntax.RdrOut, syntax.RdrAll, syntax.RdrClob:
 				overwritten = append(overwritten, source(node.Word))
 			case syntax.AppOut, syntax.AppAll:
 				appended = append(appended, source(node.Word))
