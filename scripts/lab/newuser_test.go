@@ -238,7 +238,7 @@ func (u *newUser) removeTheFleet() {
 	// Ctrl-C comes too late for the host that is not a voter.
 	installWrapper(u.hosts[3], "flock", pausingFlock)
 	u.hosts[3].WriteFile("/run/pause", "before.*__enroll remove\n")
-	u.do(remove, 130, "already begun on host4, and continues there", append(slices.Clone(confirmed), answer{"0 of 1", ctrlC})...)
+	u.do(remove, 1, "already begun on host4, and continues there", append(slices.Clone(confirmed), answer{"0 of 1", ctrlC})...)
 	u.hosts[3].Sh("rm -f /run/pause /run/paused /usr/local/bin/flock").OK()
 
 	// The last step fails on one voter, when the other two are gone and the fleet has no quorum.
