@@ -80,6 +80,8 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	}
 	if env.ErrTTY {
 		env.ErrWidth, _, _ = term.GetSize(int(os.Stderr.Fd()))
+	}
+	if env.OutTTY || env.ErrTTY {
 		env.CommandNames = operator.Map(topCommands(), func(c topCommand) string { return c.name })
 	}
 

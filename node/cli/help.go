@@ -31,18 +31,20 @@ var firstCommands = []struct {
 
 // writeHelp writes the top-level help, or that of a command group or command.
 func writeHelp(env *cmdenv.Env, tree []*cli.Command, l *line) {
+	var text strings.Builder
 	switch {
 	case l.helpAll:
-		writeProgramHelp(env.Out, tree)
+		writeProgramHelp(&text, tree)
 	case len(l.path) == 0:
-		writeShortHelp(env.Out, tree)
+		writeShortHelp(&text, tree)
 	case len(l.leaf().Subcommands) > 0:
-		writeGroupHelp(env.Out, l)
+		writeGroupHelp(&text, l)
 	case env.OutTTY && l.helpFlag && hasLongHelp(l):
-		writeBriefHelp(env.Out, l)
+		writeBriefHelp(&text, l)
 	default:
-		writeCommandHelp(env.Out, l)
+		writeCommandHelp(&text, l)
 	}
+	fmt.Fprint(env.Out, env.Reflow(text.String()))
 }
 
 // longHelpLines is the length from which a command's help no longer fits a large terminal.

@@ -34,7 +34,7 @@ func (e *Env) Wrap(labelWidth int, text string) string {
 
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
-		lines[i] = e.wrapLine(labelWidth, line)
+		lines[i] = e.wrapLine(e.ErrWidth, labelWidth, line)
 	}
 	return strings.Join(lines, "\n")
 }
@@ -50,8 +50,23 @@ func (e *Env) Tellf(format string, args ...any) {
 	}
 }
 
-func (e *Env) wrapLine(labelWidth int, line string) string {
-	room := e.ErrWidth - labelWidth
+// proseLines matches consecutive lines that are neither indented nor aligned in columns.
+var proseLines = OnFirstUse(`(?m)^\S+( \S+)*$(\n\S+( \S+)*$)*`)
+
+// Reflow fits the paragraphs of a text for stdout to the terminal. Examples and tables stay as they are.
+func (e *Env) Reflow(text string) string {
+	isTooWide := func(line string) bool { return e.Width > 0 && display.TextWidth(line) > e.Width }
+	return proseLines().ReplaceAllStringFunc(text, func(paragraph string) string {
+		lines := strings.Split(paragraph, "\n")
+		if !slices.ContainsFunc(lines, isTooWide) {
+			return paragraph
+		}
+		return e.wrapLine(e.Width, 0, strings.Join(lines, " "))
+	})
+}
+
+func (e *Env) wrapLine(width, labelWidth int, line string) string {
+	room := width - labelWidth
 	if display.TextWidth(line) <= room {
 		return line
 	}
@@ -111,12 +126,19 @@ func commandLength(words []string) int {
 		}
 		hasRemoteCommand = hasRemoteCommand || word == "--"
 
-		endsClause := strings.HasSuffix(word, ";") || strings.HasSuffix(word, ",")
+		endsQuote := strings.HasPrefix(words[0], `"`) && strings.Contains(word, `"`)
+		endsClause := strings.TrimRight(word, ";,") != word || endsQuote || (!hasRemoteCommand && endsSentence(word))
 		if endsClause && !hasOpenQuote(words[:i+1]) {
 			return i + 1
 		}
 	}
 	return len(words)
+}
+
+// endsSentence reports whether a word ends with a period or colon, and is not just a path such as "..".
+func endsSentence(word string) bool {
+	trimmed := strings.TrimRight(word, ".:")
+	return trimmed != word && trimmed != ""
 }
 
 func hasOpenQuote(words []string) bool {

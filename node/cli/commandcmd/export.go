@@ -25,12 +25,12 @@ func exportCommand(env *cmdenv.Env) *cli.Command {
 		Usage:     "export a command and its stored output to files",
 		Description: `Writes the command to FILE, which must not exist. For json and csv, - is stdout.
 
-json  {Command, Invocations}, each with its full output: as text, or as base64 in
-      Bytes if it is not UTF-8.
-csv   one row per host. Cells that a spreadsheet could treat as formulas start with
-      a single quote; control characters are escaped.
-dir   a directory with the statuses in index.json, and each host's exact output in
-      NAME.out and, if it wrote to stderr, NAME.err.
+json  {Command, Invocations}, each with its full output: as text, or as base64
+      in Bytes if it is not UTF-8.
+csv   one row per host. Cells that a spreadsheet could treat as formulas start
+      with a single quote; control characters are escaped.
+dir   a directory with the statuses in index.json, and each host's exact output
+      in NAME.out and, if it wrote to stderr, NAME.err.
 
 Only the owner can read the files. An unfinished command is exported with its results
 so far.
