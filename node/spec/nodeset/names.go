@@ -158,7 +158,9 @@ func (p *parser) checkNames(parts []part) error {
 		return p.fail(parts[0].pos, "name too long: %d characters", longest).
 			WithHint("a host name can have at most %d characters", maxName)
 	}
-	if err := fleet.CheckNodeName(firstName.String()); err != nil {
+
+	// checkText has allowed _ only in the name of a group.
+	if err := fleet.CheckNodeName(strings.ReplaceAll(firstName.String(), "_", "x")); err != nil {
 		return p.fail(parts[0].pos, "invalid host name %q", firstName.String()).
 			WithHint("a name must begin and end with a letter or digit")
 	}
