@@ -122,7 +122,7 @@ func TestVerbs(t *testing.T) {
 		{"node rm node03", 64, ``, `Permanently remove 1 host from fleet dev: node03 \(mi-[0-9a-f]{17}\)\?\nhint: +stdin is not a terminal`},
 		{"node rm nothere --yes", 1, ``, `host "nothere" not found`},
 		{"node rm node01 --yes", 1, ``, `node01 \(mi-[0-9a-f]{17}\) is a voter: it cannot leave the fleet, be removed or be replaced\nhint`},
-		{"node rm node03 node03 --yes", 0, `^removed node03 mi-[0-9a-f]{17}\n$`, `^note: a removed host cancels its commands .*\nnote: .*fleet uninstall --purge\n$`},
+		{"node rm node03 node03 --yes", 0, `^removed node03 mi-[0-9a-f]{17}\n$`, `^note: a removed host cancels its commands .*\nnote: .*agent keeps running.*fleet unenroll HOST\n$`},
 		{"node ls", 0, `^NAME[^\n]*\nnode01[^\n]*\nnode02[^\n]*\n$`, ``},
 		{"node ls --removed", 0, `^NAME[^\n]*REMOVED[^\n]*\nnode03 +mi-[^\n]* dev `, ``},
 		{"node show node03", 0, `(?m)^removed +.* by dev$`, ``},
