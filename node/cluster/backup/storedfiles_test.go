@@ -229,7 +229,6 @@ func liveHeap() int64 {
 func TestSchedulerIncompleteBackup(t *testing.T) {
 	simulate(t, func(k *testVoter) {
 		store := newTestStore()
-		delete(store.files, fleet.Sum([]byte(newArchive)))
 		k.stop()
 		k.scheduler.cfg.Sets = func(*state.Store) []rpc.StoredSet { return store.sets }
 		k.scheduler.cfg.CopyFile = store.copyFile
@@ -244,6 +243,9 @@ func TestSchedulerIncompleteBackup(t *testing.T) {
 			r.Keep = 1
 		})
 
+		k.stop() // the scheduler reads the store
+		delete(store.files, fleet.Sum([]byte(newArchive)))
+		k.start()
 		k.pass(day + 2*time.Hour + checkInterval)
 
 		const lacks = "created an incomplete backup: it lacks the files of package shop:2 (no store has it)"
