@@ -18,7 +18,8 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 # One static, stripped binary; the same source gives the same bytes in any directory.
 # The tag omits an unused Markdown parser that would be initialized at every start.
 export CGO_ENABLED ?= 0
-RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
+TAGS    := -tags=urfave_cli_no_docs
+RELEASE := $(TAGS) -trimpath -buildvcs=false
 # These packages are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
 # So does less padding between functions.
 NOT_INLINED := cli/... operator/... console devfleet gateway/... \
@@ -150,7 +151,7 @@ demo: build ## start five nodes on loopback with sample data (DEMO_ONCE=1 runs t
 	FLEET=$(BIN)/fleet scripts/demo.sh
 
 # The three tiers are "make test", .ci/run and "make test-all" (docs/internals/testing.md).
-GOTEST = GO="$(GO)" scripts/gotest.sh
+GOTEST = GO="$(GO)" BUILD_FLAGS="$(TAGS) $(SMALL)" scripts/gotest.sh
 
 .PHONY: test
 test: ## the quick tier, without root; skips packages that passed unchanged (TEST_CACHE=0 runs all; TESTFLAGS=-v)

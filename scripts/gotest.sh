@@ -10,6 +10,7 @@
 #
 #   TEST_CACHE=0   "quick" ignores Go's test cache, as the other modes always do
 #   SHARD=2/3      "only" and "race" run the second of three parts of the selected tests
+#   BUILD_FLAGS    those of "make build", whose compiled packages the tests then share
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
@@ -29,6 +30,10 @@ cores=$(getconf _NPROCESSORS_ONLN)
 
 # "make lint" includes vet. Symbols and debug information would double the time to link a test.
 flags=(-vet=off -timeout 20m '-ldflags=-s -w')
+if [ "$mode" != race ]; then # which shares nothing
+	read -r -a build_flags <<<"${BUILD_FLAGS:-}"
+	flags+=("${build_flags[@]}")
+fi
 
 # Suites can run side by side, so each run has its own copy of the tool.
 work=$(mktemp -d)
