@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -144,6 +145,7 @@ func (r *raid) attempt(t *testing.T, method string, a attack) {
 		return
 	}
 	await(t, a.name+" is answered by a leader", func() bool {
+		r.deposeVictim(t)
 		for _, at := range r.endpoints() {
 			if err := a.try(t.Context(), r, at); !retryable(err) {
 				report(at, a.want.judge(r, err))
@@ -152,6 +154,14 @@ func (r *raid) attempt(t *testing.T, method string, a attack) {
 		}
 		return false
 	})
+}
+
+// deposeVictim makes another voter lead if the thief's victim has won an election, as it can on a busy
+// machine. The victim is not among the endpoints, so none of them could answer as the leader.
+func (r *raid) deposeVictim(t *testing.T) {
+	if leader := r.Leader(); leader != nil && leader.ID() == r.info.Node {
+		t.Logf("%s has become the leader; handing over: %v", leader.Name(), node.InternalsOf(leader).Voter().Member.Raft.TransferLeadership(t.Context()))
+	}
 }
 
 // walk attacks every RPC method on every endpoint.
