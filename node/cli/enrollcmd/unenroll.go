@@ -138,7 +138,7 @@ func writePlan(env *cmdenv.Env, plan *enroll.Result, options *enroll.UnenrollOpt
 	writeItems(env, "stops", plan, func(host enroll.HostResult) []string { return host.Stops })
 	writeItems(env, "removes", plan, func(host enroll.HostResult) []string { return host.Removes })
 	if options.WholeFleet && options.Context != "" {
-		writeItem(env, "removes", env.Tilde(options.CredentialPath)+" from this machine")
+		writeItem(env, "removes", env.Tilde(options.CredentialPath)+" from this machine, once no member remains")
 	}
 	writeItems(env, "keeps", plan, func(host enroll.HostResult) []string { return host.Keeps })
 	writeItem(env, "keeps", alwaysKept)
