@@ -106,7 +106,7 @@ func writeLabelChanges(env *cmdenv.Env, result *enroll.Result, dryRun bool) {
 		set, removed = "would set the label", "would remove the label"
 	}
 
-	for _, group := range groupHosts(result, func(host enroll.HostResult) []string { return host.LabelChanges }) {
+	for _, group := range groupHosts(result, func(host enroll.HostResult) []string { return host.AllChanges().Labels }) {
 		if strings.Contains(group.text, "=") {
 			env.Say(fmt.Sprintf("%s: %s %s", group.hosts, set, group.text))
 		} else {

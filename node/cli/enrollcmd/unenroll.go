@@ -135,18 +135,18 @@ func writePlan(env *cmdenv.Env, plan *enroll.Result, options *enroll.UnenrollOpt
 	}
 
 	env.Say("on " + nodeset.Fold(hosts) + ", this")
-	writeItems(env, "stops", plan, func(host enroll.HostResult) []string { return host.Stops })
-	writeItems(env, "removes", plan, func(host enroll.HostResult) []string { return host.Removes })
+	writeItems(env, "stops", plan, func(host enroll.HostResult) []string { return host.AllChanges().Stops })
+	writeItems(env, "removes", plan, func(host enroll.HostResult) []string { return host.AllChanges().Removes })
 	if options.WholeFleet && options.Context != "" {
 		writeItem(env, "removes", env.Tilde(options.CredentialPath)+" from this machine, once no member remains")
 	}
-	writeItems(env, "keeps", plan, func(host enroll.HostResult) []string { return host.Keeps })
+	writeItems(env, "keeps", plan, func(host enroll.HostResult) []string { return host.AllChanges().Keeps })
 	writeItem(env, "keeps", alwaysKept)
 }
 
 // writeKept lists what stays on the hosts that no longer have fleet.
 func writeKept(env *cmdenv.Env, result *enroll.Result) {
-	kept := func(host enroll.HostResult) []string { return host.Keeps }
+	kept := func(host enroll.HostResult) []string { return host.AllChanges().Keeps }
 	for _, group := range groupHosts(only(result, enroll.Removed, enroll.Absent), kept) {
 		writeItem(env, "kept", "on "+group.hosts+": "+group.text)
 	}

@@ -34,9 +34,21 @@ type HostResult struct {
 	Error      string       `json:"Error,omitempty"`
 	Hint       string       `json:"Hint,omitempty"`
 
-	// LabelChanges has KEY=VALUE for each label that a member got, and KEY- for each that it lost. In
-	// a dry run, these are only planned.
-	LabelChanges []string `json:"LabelChanges,omitempty"`
+	Changes *Changes `json:"Changes,omitempty"` // a pointer, so that results stay comparable; see AllChanges
+}
+
+// AllChanges returns the host's changes, which are empty if Changes is nil.
+func (h HostResult) AllChanges() Changes {
+	if h.Changes == nil {
+		return Changes{}
+	}
+	return *h.Changes
+}
+
+// Changes lists what a run did to a host that already had fleet. In a dry run, these are only planned.
+type Changes struct {
+	// Labels has KEY=VALUE for each label that a member got, and KEY- for each that it lost.
+	Labels []string `json:"Labels,omitempty"`
 
 	// For Unenroll, these are phrases such as "the service", or paths.
 	Stops   []string `json:"Stops,omitempty"`
@@ -65,8 +77,8 @@ func (e *enrollment) result() *Result {
 		if h.enrolled() {
 			row.InstanceId = h.facts.Node
 		}
-		if h.relabeled || (e.DryRun && row.State == Member) {
-			row.LabelChanges = h.labels.texts()
+		if h.relabeled || (e.DryRun && row.State == Member && h.labels.changesLabels()) {
+			row.Changes = &Changes{Labels: h.labels.texts()}
 		}
 		if h.failed() {
 			row.Error = h.Err.Error()

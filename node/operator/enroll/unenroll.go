@@ -249,7 +249,7 @@ func (u *unenrollment) resultWith(notRemoved State) *Result {
 		}
 
 		if row.State != Failed {
-			row.Stops, row.Removes, row.Keeps = h.removal.Stops, h.removal.Removes, h.removal.Keeps
+			row.Changes = &Changes{Stops: h.removal.Stops, Removes: h.removal.Removes, Keeps: h.removal.Keeps}
 		}
 		result.Hosts = append(result.Hosts, row)
 	}
