@@ -72,8 +72,11 @@ func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 		}
 		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
 	case !slices.ContainsFunc(l.flags, cmdenv.IsSelectionFlag): // fleet run web1
+		if userAndHosts().MatchString(word) {
+			return false, cmdenv.Usagef("fleet run does not take USER@HOST").WithHint("instead of %s, use HOST --user USER", word)
+		}
 		l.hosts = word
-		l.flags = append(l.flags, hostFlags(word)...)
+		l.flags = append(l.flags, "--node="+word)
 		return true, nil
 	case len(args) > 1 && args[1] == "--": // fleet run --all web1 -- uptime
 		return false, cmdenv.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
@@ -82,16 +85,8 @@ func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 	return false, nil
 }
 
-// userAndHosts matches USER@SET. In any other node set, @ starts an operand.
-var userAndHosts = cmdenv.OnFirstUse(`^([a-zA-Z_][\w.-]*)@([^@]+)$`)
-
-// hostFlags turns the argument [USER@]SET into flags.
-func hostFlags(word string) []string {
-	if match := userAndHosts().FindStringSubmatch(word); match != nil {
-		return []string{"--user=" + match[1], "--node=" + match[2]}
-	}
-	return []string{"--node=" + word}
-}
+// userAndHosts matches USER@SET. In a node set, @ can only start an operand.
+var userAndHosts = cmdenv.OnFirstUse(`^[a-zA-Z_][\w.-]*@[^@]+$`)
 
 // checkRun rejects a hosts argument with no command, script or document. The user may have
 // typed the command and forgotten the hosts.
