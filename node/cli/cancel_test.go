@@ -25,8 +25,6 @@ func TestCommandCancel(t *testing.T) {
 	}
 	id := strings.TrimSpace(w.stdout.String())
 	awaitMany(t, filepath.Join(dir, "mi-*"), 3)
-
-	const atMostProgress = `^(waiting for \S+ to confirm;.*\n)?$` // which depends on the machine's speed
 	for _, step := range []struct {
 		args     []string
 		code     int
@@ -34,10 +32,10 @@ func TestCommandCancel(t *testing.T) {
 	}{
 		{[]string{"--node", "node04"}, 1, ``, `host "node04" not found`},
 		{[]string{"--node", ""}, 64, ``, `--node is empty`},
-		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, atMostProgress},
+		{[]string{"--node", "node02"}, 0, `^STATUS +HOSTS +NAMES +WHY\nCancelled +1 +node02 +cancelled while it ran\n$`, `^$`},
 		{[]string{"--node", "node02"}, 0, `\nCancelled +1 +node02 `, `^$`},
 		{[]string{"--node", "node01", "--detach"}, 0, `(?m)^Cancel(led|ling) `, ``},
-		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, atMostProgress},
+		{nil, 0, `\nCancelled +3 +node\[01-03\] +cancelled while it ran\n$`, `^$`},
 		{[]string{"-o", "name"}, 0, `^` + id + `\n$`, `^nothing to cancel: .*\n$`},
 	} {
 		if code := w.run(t, append([]string{"command", "cancel", id}, step.args...)...); code != step.code {
