@@ -50,6 +50,27 @@ func (h *host) firewallRules(ctx context.Context) (rules []bootstrap.FirewallRul
 	return rules, nil
 }
 
+// queryFirewall divides firewallRules into those that the host has and those that it lacks.
+func (h *host) queryFirewall(ctx context.Context) (present, missing []bootstrap.FirewallRule, _ error) {
+	rules, err := h.firewallRules(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for _, rule := range rules {
+		exists, err := h.test(ctx, rule.QueryCommand())
+		if err != nil {
+			return nil, nil, err
+		}
+		if exists {
+			present = append(present, rule)
+		} else {
+			missing = append(missing, rule)
+		}
+	}
+	return present, missing, nil
+}
+
 func openFirewall(ctx context.Context, h *host) error {
 	if err := h.addFirewallRules(ctx); err != nil {
 		return fmt.Errorf("open port %d in %s: %w", h.facts.Port, h.system.firewall, err)
@@ -60,20 +81,12 @@ func openFirewall(ctx context.Context, h *host) error {
 // addFirewallRules adds the rules that the host lacks. It records each one first, so that "fleet
 // unenroll" finds it after an interruption too.
 func (h *host) addFirewallRules(ctx context.Context) error {
-	rules, err := h.firewallRules(ctx)
+	_, missing, err := h.queryFirewall(ctx)
 	if err != nil {
 		return err
 	}
 
-	for _, rule := range rules {
-		exists, err := h.test(ctx, rule.QueryCommand())
-		if err != nil {
-			return err
-		}
-		if exists {
-			continue
-		}
-
+	for _, rule := range missing {
 		if !slices.Contains(h.record.Firewall, rule) {
 			h.record.Firewall = append(h.record.Firewall, rule)
 			if err := h.saveRecord(ctx); err != nil {

@@ -83,16 +83,12 @@ func (h *host) planFirewallRemoval(ctx context.Context) error {
 		return h.planKeptUFWRules(ctx)
 	}
 
-	rules, err := h.firewallRules(ctx)
+	present, _, err := h.queryFirewall(ctx)
 	if err != nil {
 		return err
 	}
-	for _, rule := range rules {
-		exists, err := h.test(ctx, rule.QueryCommand())
-		if err != nil {
-			return err
-		}
-		if exists && !slices.Contains(h.record.Firewall, rule) {
+	for _, rule := range present {
+		if !slices.Contains(h.record.Firewall, rule) {
 			plan.Keeps = append(plan.Keeps, "a firewall rule that fleet has no record of; remove it with: "+rule.RemoveCommand())
 		}
 	}

@@ -53,7 +53,12 @@ func readPending(path string) (*pendingFleet, error) {
 
 func (p pendingFleet) write(path string) error {
 	p.Version = pendingVersion
-	content, err := json.Marshal(p)
+	return writePending(path, p)
+}
+
+// writePending saves the record of an unfinished run in the credential directory, which may not exist yet.
+func writePending(path string, record any) error {
+	content, err := json.Marshal(record)
 	if err != nil {
 		return err
 	}

@@ -10,12 +10,10 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
-	"fleet/node/lib/private"
 	"fleet/node/operator"
 )
 
@@ -217,12 +215,5 @@ func readPendingRemoval(path string) (*pendingRemoval, error) {
 
 func (p *pendingRemoval) write(path string) error {
 	p.Version = pendingRemovalVersion
-	content, err := json.Marshal(p)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-	return private.Replace(path, content, 0o600)
+	return writePending(path, p)
 }
