@@ -233,6 +233,9 @@ func TestExecArgumentsAgainstLoginShells(t *testing.T) {
 	for _, shell := range []string{"sh", "bash", "zsh", "fish", "tcsh"} {
 		t.Run(shell, func(t *testing.T) {
 			if _, err := exec.LookPath(shell); err != nil {
+				if os.Getenv("FLEET_REQUIRE_TOOLS") != "" {
+					t.Fatal(err)
+				}
 				t.Skip(err)
 			}
 			cmd := exec.Command(shell, "-c", line)
