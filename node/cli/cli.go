@@ -79,7 +79,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		env.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
 	if env.ErrTTY {
-		env.ErrWidth, _, _ = term.GetSize(int(os.Stderr.Fd()))
+		env.ErrWidth, _, _ = term.GetSize(int(os.Stderr.Fd())) // 0 (no wrapping) if the width is unknown
 	}
 	if env.OutTTY || env.ErrTTY {
 		env.CommandNames = operator.Map(topCommands(), func(c topCommand) string { return c.name })

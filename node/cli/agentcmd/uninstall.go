@@ -133,6 +133,7 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	} else if r.Commands > 0 {
 		fmt.Fprintf(env.Err, "stops    %s still running on this host\n", display.Count(r.Commands, "command"))
 	}
+
 	for _, p := range r.Paths {
 		fmt.Fprintf(env.Err, "removes  %s\n", p)
 	}
@@ -151,6 +152,7 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Record != "" {
 		fmt.Fprintf(env.Err, "removes  %s\n", r.Record)
 	}
+
 	for _, rule := range r.FirewallRules() {
 		env.Tellf("keeps    a firewall rule of fleet enroll; remove it with: %s\n", rule.RemoveCommand())
 	}
@@ -166,6 +168,7 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if names, _ := env.Store().Contexts(); len(names) > 0 { // an unreadable directory is no reason to fail
 		fmt.Fprintf(env.Err, "keeps    your operator credentials in %s, which stay valid\n", env.CredentialDir())
 	}
+
 	env.WarningLines(r.Warnings)
 	if r.Status.Installed && service.HasConsole() {
 		env.WarningLines([]fleet.Warning{{

@@ -19,7 +19,7 @@ import (
 	"fleet/node/lib/textlist"
 )
 
-// readings are the two scripts that a command's words can stand for.
+// readings are the two scripts that a command's words can mean.
 type readings struct {
 	asQuoted string // each word is one argument
 	asSyntax string // the result of guessLine

@@ -20,7 +20,7 @@ const (
 // isOnlyInventoryGroup reports whether a name has a character that is not allowed in saved targets.
 func isOnlyInventoryGroup(name string) bool { return strings.Contains(name, "_") }
 
-// findGroup returns what @name stands for: the saved target, or else the hosts with the group's label.
+// findGroup returns what @name selects: the saved target, or else the hosts with the group's label.
 // The target of a group has no Operator.
 func findGroup(ctx context.Context, api *client.Client, name string) (*fleet.TargetView, error) {
 	key := GroupLabelPrefix + name

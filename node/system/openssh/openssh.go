@@ -144,7 +144,7 @@ func (d Destination) start(cmd *exec.Cmd) (stdin io.WriteCloser, prompts *passwo
 	return stdin, prompts, nil
 }
 
-// HostName returns the name or address for which an alias stands in the user's ssh configuration. It
+// HostName returns the name or address of an alias in the user's ssh configuration. It
 // returns the alias itself if there is no such entry, or no ssh.
 func HostName(ctx context.Context, alias string) string {
 	settings, _ := exec.CommandContext(ctx, "ssh", "-G", "--", alias).Output() // prints them without connecting
