@@ -212,7 +212,7 @@ func (s *step) defineDetail(typ string, item *entry.DefineItemV1) detail {
 	switch typ {
 	case fleet.RoleType, fleet.GrantType, fleet.RecordingPolicyType, fleet.FreezeType, fleet.ProviderType,
 		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.SnapshotDefaultType, fleet.BundleSignerType, fleet.AdvisoriesType,
-		fleet.RiskAcceptanceType, fleet.HardeningContentType:
+		fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.HardeningGroupType, fleet.HardeningExceptionType:
 		d["Content"] = string(s.DefinedContent(item.Digest()))
 	case fleet.NotificationType:
 		// A notification can contain credentials, so only selected fields are shown.

@@ -237,11 +237,12 @@ func operatorsAfterReset(v state.View, reset *timereset.Reset) (changed []Operat
 }
 
 // definitionsToReview names the definitions that were stored after base, whose dates may be too late.
-// It adds all accepted risks: they end by fleet time, so the reset can put one back in force.
+// It adds all accepted risks and hardening exceptions: they end by fleet time, so the reset can put one back in force.
 func definitionsToReview(v state.View, base int64) (names []string) {
 	_ = v.AllDefinitions(func(d *fleet.Definition, _ fleet.Digest) error { // the callback never fails
 		newest := d.Newest()
-		if !newest.Removed && (newest.Stamp > base || d.Type == fleet.RiskAcceptanceType) {
+		acceptsRisk := d.Type == fleet.RiskAcceptanceType || d.Type == fleet.HardeningExceptionType
+		if !newest.Removed && (newest.Stamp > base || acceptsRisk) {
 			names = append(names, state.DefinitionNoun(d.Type)+" "+d.Name)
 		}
 		return nil

@@ -146,9 +146,10 @@ func fixableHosts(findings []fleet.ExposureFinding) hostSet {
 }
 
 type hardeningPage struct {
-	Scans    []hardening.Summary
-	Statuses map[string]int
-	Paging   paging
+	Scans     []hardening.Summary
+	Statuses  map[string]int
+	Ungrouped int // hosts that need no scan
+	Paging    paging
 }
 
 func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p hardeningPage, _ error) {
@@ -156,13 +157,13 @@ func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p harde
 		return p, err
 	}
 
-	const anyProfile = ""
-	all, err := hardening.Summaries(ctx, c.api, anyProfile, nil)
+	assessment, err := hardening.Assess(ctx, c.api, hardening.Selection{})
 	if err != nil {
 		return p, err
 	}
 
-	all = slices.DeleteFunc(all, func(s hardening.Summary) bool { return !req.matches(s.Name, s.Profile) })
+	p.Ungrouped = len(assessment.Ungrouped)
+	all := slices.DeleteFunc(assessment.Scans, func(s hardening.Summary) bool { return !req.matches(s.Name, s.Profile) })
 	p.Statuses = map[string]int{}
 	for _, s := range all {
 		p.Statuses[s.Status]++
@@ -178,9 +179,8 @@ type hardeningRuleSearch struct {
 }
 
 type hardeningRules struct {
-	Rows   [][]string // rule, result, severity, hosts, profile, title
+	Rows   [][]string // rule, result, severity, hosts, profile, title, accepted, names, detail
 	Paging paging
-	More   bool
 }
 
 func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch) (r hardeningRules, _ error) {
@@ -189,12 +189,11 @@ func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch)
 		only = append(only, req.Host)
 	}
 	const includePassed = false
-	found, err := hardening.Rules(ctx, c.api, req.Profile, includePassed, only)
+	found, err := hardening.Rules(ctx, c.api, hardening.Selection{Profile: req.Profile, Hosts: only}, includePassed)
 	if err != nil {
 		return r, err
 	}
 
-	r.More = found.More
 	rows := slices.DeleteFunc(query.Texts(found), func(row []string) bool { return !req.matches(row...) })
 	r.Rows, r.Paging = pageOf(rows, req.Page, pageSize)
 	return r, nil

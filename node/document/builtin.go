@@ -38,8 +38,12 @@ const (
 	ActionCreateSnapshot   = "fleet:createSnapshot"
 )
 
-// The document and action of "fleet hardening scan".
-const HardeningScan, ActionHardeningScan = "Fleet-HardeningScan", "fleet:hardeningScan"
+// The document and actions of "fleet hardening scan".
+const (
+	HardeningScan         = "Fleet-HardeningScan"
+	ActionHardeningScan   = "fleet:hardeningScan"
+	ActionHardeningScanV2 = "fleet:hardeningScanV2" // 0.5.0 would ignore a tailoring file in fleet:hardeningScan
+)
 
 // Reboot is the document of "fleet reboot". It has only script steps, so older agents can run it.
 const Reboot = "Fleet-Reboot"

@@ -10,6 +10,9 @@ const (
 	AdvisoriesType       = "Advisories"
 	RiskAcceptanceType   = "RiskAcceptance"
 	HardeningContentType = "HardeningContent"
+
+	HardeningGroupType     = "HardeningGroup"
+	HardeningExceptionType = "HardeningException"
 )
 
 // ExposureStatus is the state of a CVE in a package.

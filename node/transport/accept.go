@@ -165,6 +165,13 @@ func (h *handshake) configure(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if len(r.clients) > 0 {
 		cfg.ClientAuth = tls.RequireAnyClientCert // verify does the rest
 	}
+	if p == Download && !slices.Contains(hello.SignatureSchemes, tls.Ed25519) {
+		anonymous, err := anonymousCertificate()
+		if err != nil {
+			return nil, err
+		}
+		cfg.Certificates = []tls.Certificate{anonymous}
+	}
 	return cfg, nil
 }
 

@@ -54,8 +54,13 @@ func (v View) FindVersion(typ, name, selector string) (*fleet.DefinitionVersion,
 
 // DefinitionNoun returns a definition type's name for use in messages.
 func DefinitionNoun(typ string) string {
-	if typ == fleet.ProviderType {
+	switch typ {
+	case fleet.ProviderType:
 		return "identity provider"
+	case fleet.HardeningGroupType:
+		return "hardening group"
+	case fleet.HardeningExceptionType:
+		return "hardening exception"
 	}
 	b := []byte(typ)
 	b[0] |= 0x20 // lowercase the first letter, which is ASCII

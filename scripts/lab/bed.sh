@@ -1,10 +1,13 @@
 #!/bin/bash
 # Builds the root of another system, unless it is cached, and prints its path: bed.sh NAME.
 #
-#   trixie   Debian 13 without Python, and with the security updates that are pending today
-#   sid      Debian unstable with dnf5, which calls itself Fedora
-#   selinux  trixie with a kernel and SELinux, and a disk image of it for a virtual machine
-#   arm64    trixie for arm64, and a disk image and a kernel for a virtual machine
+#   trixie         Debian 13 without Python, and with the security updates that are pending today
+#   sid            Debian unstable with dnf5, which calls itself Fedora
+#   selinux        trixie with a kernel and SELinux, and a disk image of it for a virtual machine
+#   arm64          trixie for arm64, and a disk image and a kernel for a virtual machine
+#   hardened       trixie after OpenSCAP's remediation, with fapolicyd and the algorithms of the FIPS policy
+#   hardened_rust  hardened with sudo-rs and the Rust coreutils
+#   scap           not a root: a folder with the SCAP content of Debian unstable
 #
 # Lab hosts have no route to a mirror, so each root holds the signed indexes and the packages
 # that its tests install. LAB_BEDS is the cache; delete it to get newer packages.
@@ -97,6 +100,90 @@ selinux() {
 	write_disk
 }
 
+# Debian's stable releases have no content with CIS profiles.
+scap() {
+	local package
+	mkdir -p "$root"
+	/usr/lib/apt/apt-helper -qq -o APT::Sandbox::User=root download-file "${main}dists/sid/main/binary-$arch/Packages.xz" "$root/Packages.xz"
+	package=$(xzcat "$root/Packages.xz" | sed -n 's,^Filename: \(.*/ssg-debian_.*\),\1,p' | tail -n 1)
+	/usr/lib/apt/apt-helper -qq -o APT::Sandbox::User=root download-file "$main$package" "$root/ssg.deb"
+	dpkg-deb --fsys-tarfile "$root/ssg.deb" | tar -xC "$root" --transform 's,.*/,,' --wildcards '*/ssg-debian1[23]-ds.xml'
+	rm "$root/Packages.xz" "$root/ssg.deb"
+}
+
+# confined is like inside, for programs that would also change the running kernel: its settings,
+# modules, firewall, mounts and audit rules. They can change only the root's files.
+confined() {
+	# shellcheck disable=SC2016
+	unshare --mount --pid --uts --ipc --fork --mount-proc="$root/proc" sh -ec '
+		mount -o remount,bind,ro "$0/proc"
+		exec setpriv --bounding-set=-all,+chown,+dac_override,+dac_read_search,+fowner,+fsetid,+kill,+setfcap,+setgid,+setuid,+sys_chroot \
+			--inh-caps=-all chroot "$0" "$@"' "$root" "$@"
+}
+
+hardened() {
+	local profile
+	cp -a "$("$0" trixie)" "$root"
+	cp "$("$0" scap)/ssg-debian13-ds.xml" "$root/srv"
+	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
+	echo "deb $main trixie main" >"$root/etc/apt/sources.list" # keeps the security updates pending
+	inside apt-get -q update
+	# Without linux-base, the content takes the root for a container and skips most rules.
+	confined apt-get -qy --no-install-recommends install linux-base openscap-scanner python3 tmux sudo-rs rust-coreutils fapolicyd
+
+	# Neither of the two strictest profiles includes the other.
+	for profile in anssi_bp28_high cis_level2_server; do
+		confined oscap xccdf eval --remediate --progress --profile "$profile" /srv/ssg-debian13-ds.xml >"$root/srv/$profile.log" || [ $? = 2 ]
+	done
+	carry hello
+	restrict_to_fips_algorithms
+	enable_fapolicyd
+}
+
+# Debian has no crypto policies, so this sets the lists of RHEL's policy FIPS, which omit Ed25519.
+restrict_to_fips_algorithms() {
+	local keys=ecdsa-sha2-nistp256,ecdsa-sha2-nistp384,ecdsa-sha2-nistp521,rsa-sha2-256,rsa-sha2-512
+	printf '%s\n' "HostKeyAlgorithms $keys" "PubkeyAcceptedAlgorithms $keys" \
+		'KexAlgorithms ecdh-sha2-nistp256,ecdh-sha2-nistp384,ecdh-sha2-nistp521' \
+		'Ciphers aes256-gcm@openssh.com,aes256-ctr,aes128-gcm@openssh.com,aes128-ctr' \
+		'MACs hmac-sha2-256-etm@openssh.com,hmac-sha2-512-etm@openssh.com,hmac-sha2-256,hmac-sha2-512' |
+		install -m 644 /dev/stdin "$root/etc/ssh/ssh_config.d/fips.conf"
+	install -m 600 "$root/etc/ssh/ssh_config.d/fips.conf" "$root/etc/ssh/sshd_config.d"
+	sed -i -E '/^(MACs|KexAlgorithms|Ciphers) /d' "$root/etc/ssh/sshd_config" # the remediation's lists would come first
+
+	sed -i 's/^\[openssl_init\]$/&\nssl_conf = fips_ssl/' "$root/etc/ssl/openssl.cnf"
+	printf '%s\n' '[fips_ssl]' 'system_default = fips_policy' '[fips_policy]' \
+		'Ciphersuites = TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256' 'Groups = secp256r1:secp384r1:secp521r1' \
+		'SignatureAlgorithms = ECDSA+SHA256:ECDSA+SHA384:ECDSA+SHA512:rsa_pss_rsae_sha256:rsa_pss_rsae_sha384:RSA+SHA256:RSA+SHA384' \
+		>>"$root/etc/ssl/openssl.cnf"
+}
+
+# The rules and the sources of trust are RHEL's default.
+# A lab host's root is an overlay, and its data directory ext4.
+# The daemon watches only those mounts of its own namespace, so it cannot affect the machine.
+enable_fapolicyd() {
+	mkdir -p "$root/etc/fapolicyd/rules.d"
+	cp "$root"/usr/share/fapolicyd/sample-rules/{10,20,21,30,40,41,42,70,72,90,95}-*.rules "$root/etc/fapolicyd/rules.d"
+	sed -i -E 's/^watch_fs .*/watch_fs = overlay,ext4/; s/^integrity .*/integrity = sha256/; s/^trust .*/&,file/' "$root/etc/fapolicyd/fapolicyd.conf"
+	# Changing its user needs CAP_SYS_RESOURCE, which a container can lack.
+	sed -i -E 's/^(uid|gid) .*/\1 = root/' "$root/etc/fapolicyd/fapolicyd.conf"
+	inside systemctl enable fapolicyd
+}
+
+# sudo-rs lacks several of the settings that the remediation adds for sudo.
+hardened_rust() {
+	local program
+	cp -a "$("$0" hardened)" "$root"
+	sed -i -E '/^Defaults (ignore_dot|noexec|requiretty|umask|logfile)/d' "$root/etc/sudoers"
+	ln -sf sudo-rs "$root/usr/bin/sudo"
+	for program in "$root"/usr/lib/cargo/bin/coreutils/*; do
+		program=${program##*/}
+		if grep -qFx "/usr/bin/$program" "$root/var/lib/dpkg/info/coreutils.list"; then
+			ln -sf coreutils "$root/usr/bin/$program"
+		fi
+	done
+}
+
 arm64() {
 	local package release
 	if [ ! -e /proc/sys/fs/binfmt_misc/qemu-aarch64 ]; then
@@ -148,8 +235,8 @@ exec 9>"$root.lock"
 flock 9
 if [ ! -e "$root.done" ]; then
 	case $name in
-	trixie | sid | selinux | arm64) ;;
-	*) echo "usage: bed.sh trixie|sid|selinux|arm64" >&2; exit 64 ;;
+	trixie | sid | selinux | arm64 | hardened | hardened_rust | scap) ;;
+	*) echo "usage: bed.sh trixie|sid|selinux|arm64|hardened|hardened_rust|scap" >&2; exit 64 ;;
 	esac
 	main=$(mirror Debian) security=$(mirror Debian-Security)
 	rm -rf --one-file-system "$root"

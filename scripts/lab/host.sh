@@ -166,7 +166,9 @@ wire)
 	ended=129
 	while [ $ended = 129 ]; do
 		ended=0
-		unshare --mount --uts --ipc --cgroup --pid --fork --kill-child --propagation private \
+		# The environment is cleared here, because the env of a test bed may not keep init's PID.
+		env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+			unshare --mount --uts --ipc --cgroup --pid --fork --kill-child --propagation private \
 			/bin/sh "$0" root "$@" || ended=$?
 	done
 	exit $ended
@@ -185,12 +187,12 @@ root)
 	mount --make-shared /run # as on a real machine; systemd passes credentials to services through it
 	# A file in the host's /run signals that setup is complete.
 	: >/run/lab/up
+	unset PWD OLDPWD
 	if [ "$INIT" = systemd ]; then
-		exec env -i container=fleetlab PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-			$drop -- /lib/systemd/systemd --log-target=journal --show-status=no
+		export container=fleetlab
+		exec $drop -- /lib/systemd/systemd --log-target=journal --show-status=no
 	fi
-	exec env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-		$drop -- /bin/sh -c 'while :; do sleep 86400 & wait; done'
+	exec $drop -- /bin/sh -c 'while :; do sleep 86400 & wait; done'
 	;;
 install)
 	install

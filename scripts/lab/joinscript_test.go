@@ -11,6 +11,17 @@ import (
 	"fleet/scripts/lab"
 )
 
+// withoutEd25519 limits curl as the FIPS crypto policy does.
+const withoutEd25519 = `openssl_conf = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = policy
+[policy]
+Groups = secp256r1:secp384r1
+SignatureAlgorithms = ECDSA+SHA256:ECDSA+SHA384:rsa_pss_rsae_sha256
+`
+
 // TestJoinScript uses one script on hosts without the binary, while the fleet fails and is upgraded.
 func TestJoinScript(t *testing.T) {
 	lab.Require(t, "curl")
@@ -48,7 +59,8 @@ func TestJoinScript(t *testing.T) {
 	ctl1.Sh("cp /usr/bin/fleet /root/next && printf x >>/root/next").OK()
 	ctl1.RunIn(lab.Input{Limit: 5 * time.Minute}, "fleet", "upgrade", "--file", "/root/next", "--exclude", "web1", "--yes").OK()
 	web1.Sh("systemctl stop fleet").OK()
-	piped := lab.Input{Stdin: script, Limit: 2 * time.Minute}
+	web2.WriteFile("/root/openssl.cnf", withoutEd25519)
+	piped := lab.Input{Stdin: script, Limit: 2 * time.Minute, Env: []string{"OPENSSL_CONF=/root/openssl.cnf"}}
 	web2.RunIn(piped, "sh", "-s", "--", "--enroll-only").OK()
 
 	t.Log("the voter relays a binary that it does not have, and a repeated script finishes the join")

@@ -33,7 +33,12 @@ const aptUpdates = `apt-get -s dist-upgrade | sed -n 's/^Inst \([^ ]*\) \[[^]]*\
 
 // newSystem starts a lab host with the files of a bed, or none for the virtual machine.
 func newSystem(t *testing.T, name, bed string) *system {
-	opts := lab.Options{Hosts: 1, Names: []string{"desk"}, Systemd: true, Disk: 1 << 30, Binary: buildVersion(t, "1.0.0")}
+	return newSystemWith(t, name, bed, lab.Options{Disk: 1 << 30})
+}
+
+// newSystemWith is newSystem with options for the hosts' disks.
+func newSystemWith(t *testing.T, name, bed string, opts lab.Options) *system {
+	opts.Hosts, opts.Names, opts.Systemd, opts.Binary = 1, []string{"desk"}, true, buildVersion(t, "1.0.0")
 	if bed != "" {
 		opts.Hosts, opts.Names, opts.Roots = 2, []string{"desk", name}, map[string]string{name: lab.Bed(t, bed)}
 	}
@@ -41,9 +46,9 @@ func newSystem(t *testing.T, name, bed string) *system {
 	s := &system{t: t, lab: l, desk: l.Hosts()[0], name: name, hello: "hello", updates: aptUpdates}
 	if bed != "" {
 		s.host = l.Host(name)
-		s.desk.Sh(`mkdir -p .ssh && ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519`).OK()
+		s.desk.Sh(`mkdir -p .ssh && ssh-keygen -q -t ecdsa -N '' -f .ssh/id_ecdsa`).OK()
 		s.desk.WriteFile("/root/.ssh/config", "StrictHostKeyChecking no\nBatchMode yes\nLogLevel error\n")
-		s.host.WriteFile("/root/.ssh/authorized_keys", s.desk.ReadFile("/root/.ssh/id_ed25519.pub"))
+		s.host.WriteFile("/root/.ssh/authorized_keys", s.desk.ReadFile("/root/.ssh/id_ecdsa.pub"))
 		s.sh("systemctl unmask systemd-logind && systemctl start dbus systemd-logind ssh").OK()
 	}
 	return s

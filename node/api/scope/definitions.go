@@ -43,7 +43,8 @@ func (s *Scope) SeesDefinition(typ, name string) bool {
 		return raftfsm.ReadsFreeze(s.By, name)
 	case "Baseline", definition.RuleType, definition.SessionDocument,
 		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.SnapshotDefaultType, fleet.BundleSignerType,
-		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType:
+		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.PackageType,
+		fleet.HardeningContentType, fleet.HardeningGroupType, fleet.HardeningExceptionType:
 		// Patching, compliance reports, installations and sessions need these.
 		if s.May.Has(policy.ReadHosts) {
 			return true

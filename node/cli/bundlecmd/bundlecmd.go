@@ -21,7 +21,7 @@ import (
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Full, KnownOnly, NoRequest, Packages, Remove, Strict, WithUndo flagdef.Bool
+	Full, KnownOnly, NoRequest, Packages, Remove, Strict, WithArf, WithUndo flagdef.Bool
 
 	Add, Label, Store                                      flagdef.List
 	Advisories, After, Allow, Binary, Mirror, Signer, Skip flagdef.Raw

@@ -25,7 +25,7 @@ func evidenceCommands(env *cmdenv.Env) []*cli.Command {
 	signer := func() cli.Flag { return opt.Signer.Define("trust signatures by `PUBLICKEY`; repeatable") }
 	return []*cli.Command{
 		env.Leaf(&cli.Command{
-			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed patch, CVE and audit records, and the next request",
+			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed patch, CVE, hardening and audit records, and the next request",
 			Description: `Writes the records to a new folder in DIR, and prints its path. Unlike a request, evidence
 contains the names of hosts and operators. It requires the Read permission for the whole
 fleet. To read it, use "fleet bundle report".
@@ -38,6 +38,7 @@ Example:
 			Flags: cmdenv.Flags([]cli.Flag{
 				keyFlag(), opt.Since.Define("include audit lines and package changes since `WHEN`: 2026-11-30 or 30d (default: all)"),
 				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
+				opt.WithArf.Define("copy OpenSCAP's ARF report of each hardening scan from its host; about 20 MB each"),
 				opt.NoRequest.Define("do not write the next request, which runs a command on every host"),
 			}, cmdenv.ClientFlags()),
 		}, cmdenv.OneArg, cmdenv.Connected(bundleEvidence)),
@@ -67,6 +68,7 @@ not compliant or unknown, 64 usage error`,
 
 func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	o := bundles.EvidenceOptions{Now: env.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
+	o.WithARF, o.Dial = opt.WithArf.Get(c), env.Dial
 	o.Period, err = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
 	if err != nil {
 		return err

@@ -217,6 +217,7 @@ func proxy(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) err
 	}
 
 	o.Qualified = true
+	o.OtherClient = true
 	session, err := openSession(env, c, qualified, o)
 	if err != nil {
 		return err

@@ -3,7 +3,6 @@ package vulncmd
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -165,20 +164,8 @@ func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	a := &advisory.Acceptance{Reason: reason, Until: time.Unix(until, 0).UTC().Format(time.RFC3339)}
-	with, without, err := cmdenv.LabelFilters(c)
-	if err != nil {
+	if a.Labels, err = requiredLabels(c); err != nil {
 		return err
-	}
-	// An empty --label would otherwise accept the risk on all hosts.
-	emptyFilter := cmdenv.Opt.Label.IsSet(c) && len(with) == 0
-	if emptyFilter || len(without) > 0 {
-		return cmdenv.Usagef("--label must name the labels that hosts have")
-	}
-	for _, l := range with {
-		if slices.Contains(l.Values, "") {
-			return cmdenv.Usagef("--label %s has an empty value", l.Key)
-		}
-		a.Labels = append(a.Labels, display.JoinNonEmpty("=", l.Key, strings.Join(l.Values, ",")))
 	}
 
 	before, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id})

@@ -3,6 +3,8 @@ package vulncmd
 
 import (
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -27,7 +29,7 @@ var opt = flagdef.Bind[struct {
 
 	Release flagdef.List
 
-	Concurrency, Content, MaxAge, Profile, Reason, Severity flagdef.String
+	Concurrency, Content, MaxAge, Name, Profile, Reason, Severity, Tailoring flagdef.String
 }]()
 
 const strictExits = `
@@ -60,6 +62,27 @@ func selectedHosts(env *cmdenv.Env, c *cli.Context, api *client.Client) ([]fleet
 	}
 	hosts, err := resolveHosts(env, c, api, policy.Request{})
 	return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
+}
+
+// requiredLabels returns the values of --label as a definition stores them: KEY, KEY=VALUE or KEY=A,B.
+func requiredLabels(c *cli.Context) (labels []string, _ error) {
+	with, without, err := cmdenv.LabelFilters(c)
+	if err != nil {
+		return nil, err
+	}
+
+	// An empty --label would otherwise select all hosts.
+	emptyFilter := cmdenv.Opt.Label.IsSet(c) && len(with) == 0
+	if emptyFilter || len(without) > 0 {
+		return nil, cmdenv.Usagef("--label must name the labels that hosts have")
+	}
+	for _, l := range with {
+		if slices.Contains(l.Values, "") {
+			return nil, cmdenv.Usagef("--label %s has an empty value", l.Key)
+		}
+		labels = append(labels, display.JoinNonEmpty("=", l.Key, strings.Join(l.Values, ",")))
+	}
+	return labels, nil
 }
 
 // rmCommand returns the command that removes definitions of a type.

@@ -141,7 +141,7 @@ var featureRules = []featureRule{
 		outcome: "the voter rebuilds it from the hosts' reports, but may lose inventory history",
 	},
 	{pattern: hardeningScanPath + `\.json`, check: validJSON, outcome: "the host is unknown until the next scan"},
-	{pattern: hardeningScanPath + `\.xml`, check: checkNotBlank, outcome: "the next scan replaces it"},
+	{pattern: hardeningScanPath + `\.(xml|arf)`, check: checkNotBlank, outcome: "the next scan replaces it"},
 	{
 		pattern: `secret-files/` + digestName,
 		check:   checkNotZeroed,

@@ -188,6 +188,12 @@ var definitionChecks = map[string]leaderCheck{
 		func(*leader) request { return put("ada", fleet.AssociationType, "cis", hardeningScanOf) },
 		fleet.NotFound, "no stored hardening content",
 	},
+	"checkScans: a group without its tailoring file": {
+		func(l *leader) request {
+			l.mustSend(put("ada", fleet.HardeningContentType, "ssg", hardeningContent))
+			return put("ada", fleet.HardeningGroupType, "web", `{"Content":"ssg","Tailoring":"web.xml","Profile":"cis"}`)
+		}, fleet.NotFound, `no stored hardening content "web.xml"`,
+	},
 	"checkContentRemoval: content that a scan uses": {
 		func(l *leader) request {
 			l.mustSend(put("ada", fleet.HardeningContentType, "ssg", hardeningContent))

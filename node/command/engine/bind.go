@@ -47,6 +47,9 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 		if err := commandbuild.RejectNewBaseline(task); err != nil {
 			return nil, err
 		}
+		if task, err = commandbuild.WithReleasedDocuments(task); err != nil {
+			return nil, err
+		}
 	}
 	req, err := commandbuild.Task(commandbuild.StoreFunc(r.findReadableDefinition), task, pseudo)
 	if err != nil {

@@ -113,6 +113,31 @@ func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
 	})
 }
 
+// Likewise, they lack the version of the hardening scan that takes a tailoring file.
+func TestNewBuiltInVersionNeedsTheLevel(t *testing.T) {
+	start := func(w *world, level uint32, document string) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+		parameters := map[string][]string{"content": {"ds"}, "profile": {"web"}, "tailoring": {"web.xml"}}
+		w.put("ada", task{Name: "p", Document: document, Parameters: parameters, Targets: []fleet.WindowTarget{named("a")}})
+		w.tick(time.Hour)
+	}
+
+	scenarios(t, map[string]func(*world){
+		"beside voters of 0.5.0": func(w *world) {
+			start(w, entry.TrustLevel-1, "Fleet-HardeningScan")
+			w.want("Failed: p[] Failed", "tailoring")
+		},
+		"by its number": func(w *world) {
+			start(w, entry.TrustLevel-1, "Fleet-HardeningScan:2")
+			w.want("Failed: p[] Failed", "not found in this release")
+		},
+		"at level 8": func(w *world) {
+			start(w, entry.TrustLevel, "Fleet-HardeningScan")
+			w.want("InProgress: p[a] InProgress")
+		},
+	})
+}
+
 // A canary's snapshot lacks a repository. The other host is still patched, but the run is no success.
 func TestIncompleteSnapshot(t *testing.T) {
 	run := func(w *world, level uint32) {

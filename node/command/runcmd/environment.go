@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fleet/node/system/process"
+	"fleet/node/system/snaps"
 )
 
 // inheritedOnWindows lists the variables that scripts get from the agent's environment.
@@ -20,7 +21,7 @@ var inheritedOnWindows = []string{
 func scriptEnvironment(goos string, account process.Account, getenv func(string) string) []string {
 	if goos != "windows" {
 		return []string{
-			"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+			"PATH=" + snaps.ExtendPath("/", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
 			"LANG=C.UTF-8",
 			"HOME=" + cmp.Or(account.Home, "/"),
 			"USER=" + account.Name,

@@ -15,6 +15,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
+	"fleet/node/system/fapolicyd"
 	"fleet/node/system/process"
 )
 
@@ -186,7 +187,14 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	spec := t.processSpec(args, in.env, in.timeout)
 	spec.Dir = dir
 	spec.Kept = in.keeper
-	return t.runProcess(ctx, spec)
+	outcome := t.runProcess(ctx, spec)
+
+	const cannotExecute = 126 // the exit code of the shell that starts the script
+	runsDirectly := args[0] == path
+	if outcome.Code == cannotExecute && runsDirectly && (fapolicyd.Host{}).Running() {
+		outcome.Reason += "; fapolicyd may have blocked the script: by default, it lets other users than root run only shell scripts and trusted files"
+	}
+	return outcome
 }
 
 // processSpec describes a process that writes to the step's output. ownEnv overrides the step's variables.

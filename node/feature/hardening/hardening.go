@@ -3,8 +3,9 @@
 // Content is a SCAP file with security rules, and a profile is a named selection of them, such as a
 // CIS benchmark.
 //
-// A profile's results are replaced by every attempt to scan it. A scan that fails or is
-// interrupted therefore makes the host unknown, and never leaves an earlier pass in place.
+// A scan that fails, is interrupted or checks almost nothing keeps the profile's earlier results, so
+// that known failures and an auditor's evidence remain. An earlier pass no longer counts, unless the
+// scan merely used another system's content.
 package hardening
 
 import (
@@ -32,7 +33,8 @@ import (
 )
 
 // DirName is the folder in the data directory. For each profile, it has PROFILE.json with a state,
-// PROFILE.xml from OpenSCAP, and PROFILE.running during a scan. Content is named by its SHA-256.
+// PROFILE.xml and PROFILE.arf from OpenSCAP, and PROFILE.running during a scan. Content and tailoring
+// files are named by their SHA-256.
 const DirName = "hardening"
 
 const (
@@ -42,7 +44,7 @@ const (
 	interrupted = "the last scan was interrupted: run fleet hardening scan"
 )
 
-// state is the last attempt to scan a profile.
+// state has the last results of a profile, and says whether they can be relied on.
 type state struct {
 	Version    int
 	MaxAgeDays int
@@ -74,9 +76,10 @@ func (p *Part) Run(ctx context.Context) error {
 	return nil
 }
 
-// Plugins returns the action that scans.
+// Plugins returns the actions that scan.
 func (p *Part) Plugins() runcmd.Plugins {
-	return runcmd.Plugins{document.ActionHardeningScan: runcmd.RootAction(p.runStep)}
+	action := runcmd.RootAction(p.runStep)
+	return runcmd.Plugins{document.ActionHardeningScan: action, document.ActionHardeningScanV2: action}
 }
 
 func (p *Part) path(name string) string { return filepath.Join(p.host.File(DirName), name) }
@@ -116,10 +119,7 @@ func (p *Part) stateOf(profile string, now time.Time) (s state, ok bool) {
 	wasInterrupted := markerErr == nil && !scanningBefore && !scanningAfter
 
 	switch {
-	case wasInterrupted:
-		s.Version = stateVersion
-		s.Summary.Unknown = interrupted
-	case errors.Is(readErr, fs.ErrNotExist):
+	case errors.Is(readErr, fs.ErrNotExist) && !wasInterrupted:
 		return state{}, false
 	case readErr != nil:
 		s = unreadableState()
@@ -127,6 +127,10 @@ func (p *Part) stateOf(profile string, now time.Time) (s state, ok bool) {
 		s = decodeState(saved, now)
 	}
 
+	if wasInterrupted {
+		s.Version = stateVersion
+		s.Summary.Unknown = interrupted
+	}
 	s.Summary.Profile = profile
 	return s, true
 }
@@ -157,7 +161,9 @@ func unreadableState() state {
 }
 
 func (p *Part) save(s *state) error {
-	b, err := json.Marshal(s)
+	saved := *s
+	saved.Summary.Stale = "" // it depends on when the state is read
+	b, err := json.Marshal(saved)
 	if err != nil {
 		return err
 	}
@@ -171,6 +177,7 @@ func (p *Part) prune() error {
 	used := map[string]bool{}
 	for _, s := range all {
 		used[s.Summary.ContentSHA256] = true
+		used[s.Summary.TailoringSHA256] = true
 	}
 
 	entries, _ := os.ReadDir(p.path("")) //nolint:errcheck // states has reported it

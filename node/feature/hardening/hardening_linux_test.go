@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -29,7 +30,8 @@ import (
 
 type inputs = map[string]any
 
-// testHost is the only voter of its fleet. It stores the same file as the content "ds" and the snapshot "packages".
+// testHost is the only voter of its fleet. It stores the same file as the content "ds" and the snapshot
+// "packages". The content "other" is for another system, and "relaxed" and "typo" are tailoring files.
 type testHost struct {
 	*Part
 	t           *testing.T
@@ -53,23 +55,35 @@ func newHost(t *testing.T) *testHost {
 	h := &testHost{t: t, dir: t.TempDir()}
 	h.client = net.Client(t, identity.Peer{Role: fleet.RoleAgent, Node: h.ID()})
 	h.Part = New(h, inventory.New(nil, ""), filestore.New(h))
-	b, err := os.ReadFile("../../spec/scap/testdata/ds.xml")
-	testcheck.NoError(t, err)
-	content := strings.ReplaceAll(string(b), "@DIR@", h.dir)
+	content, tailoring := h.sample("ds.xml"), h.sample("tailoring.xml")
 	h.sha256 = fleet.Sum([]byte(content)).String()
-	file := fileset.File{SHA256: h.sha256, Size: int64(len(content))}
-	testcheck.NoError(t, h.files.Save(file, strings.NewReader(content)))
-	manifest, err := h.files.Keep(fileset.NewManifest([]fileset.Entry{{Name: "ds", File: file}}))
-	testcheck.NoError(t, err)
+	forAnotherSystem := strings.Replace(content, "<version>", `<platform idref="cpe:/o:example:none"/><version>`, 1)
+	stored := &rpc.StoredSetsResponse{Sets: []rpc.StoredSet{
+		h.store(fleet.HardeningContentType, "ds", content),
+		h.store(fleet.SnapshotType, "packages", content),
+		h.store(fleet.HardeningContentType, "other", forAnotherSystem),
+		h.store(fleet.HardeningContentType, "relaxed", tailoring),
+		h.store(fleet.HardeningContentType, "typo", strings.Replace(tailoring, "rule_exists", "rule_exsits", 1)),
+	}}
 	net.Serve(t, h.ID(), func(s *rpc.Server) {
-		rpc.MethodStoredSets.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.StoredSetsResponse, error) {
-			return &rpc.StoredSetsResponse{Sets: []rpc.StoredSet{
-				{Type: fleet.HardeningContentType, Name: "ds", Manifest: manifest}, {Type: fleet.SnapshotType, Name: "packages", Manifest: manifest},
-			}}, nil
-		})
+		rpc.MethodStoredSets.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.StoredSetsResponse, error) { return stored, nil })
 	})
 	testcheck.NoError(t, os.WriteFile(h.File("secret"), nil, 0o600))
 	return h
+}
+
+func (h *testHost) sample(name string) string {
+	b, err := os.ReadFile("../../spec/scap/testdata/" + name)
+	testcheck.NoError(h.t, err)
+	return strings.ReplaceAll(string(b), "@DIR@", h.dir)
+}
+
+func (h *testHost) store(typ, name, content string) rpc.StoredSet {
+	file := fileset.File{SHA256: fleet.Sum([]byte(content)).String(), Size: int64(len(content))}
+	testcheck.NoError(h.t, h.files.Save(file, strings.NewReader(content)))
+	manifest, err := h.files.Keep(fileset.NewManifest([]fileset.Entry{{Name: name, File: file}}))
+	testcheck.NoError(h.t, err)
+	return rpc.StoredSet{Type: typ, Name: name, Manifest: manifest}
 }
 
 // run runs the action, by default with the profile "base", and checks that its error contains want.
@@ -103,7 +117,10 @@ func (h *testHost) expect(now time.Time, want string) inventoryspec.ScapSummary 
 func (h *testHost) expectFiles(want string) {
 	h.t.Helper()
 	names, _ := filepath.Glob(h.path("*"))
-	if got := strings.NewReplacer(h.path("")+"/", "", h.sha256, "content").Replace(strings.Join(names, " ")); got != want {
+	for i, name := range names {
+		names[i] = strings.Replace(filepath.Base(name), h.sha256, "content", 1)
+	}
+	if got := strings.Join(slices.Sorted(slices.Values(names)), " "); got != want {
 		h.t.Errorf("got the files %q, want %q", got, want)
 	}
 }
@@ -145,7 +162,79 @@ func TestScan(t *testing.T) {
 	h.expect(time.Now(), "0/0/0/1 [foreign=notapplicable] no rule of the profile was checked: the content may be for another operating system or release")
 }
 
-func TestFailureReplacesPass(t *testing.T) {
+// "fleet hardening scan --all" in a mixed fleet gives some hosts the content of another system.
+func TestScanThatChecksNothingKeepsResults(t *testing.T) {
+	h, ctx := newHost(t), t.Context()
+	for mode, want := range map[os.FileMode]string{0o644: "1/1/1/0 [exists=pass private=fail door=manual] ", 0o600: passing} {
+		testcheck.NoError(t, os.Chmod(h.File("secret"), mode))
+		h.run(ctx, nil, "")
+		h.run(ctx, inputs{"content": "other"}, "another operating system or release; the earlier results are kept")
+
+		s := h.expect(time.Now(), want)
+		if s.Content != "ds" || !strings.HasPrefix(s.LaterFailure, "with other: no rule") {
+			t.Errorf("got %+v", s)
+		}
+		for file, digest := range map[string]string{s.ResultFile: s.ResultSHA256, s.ARFFile: s.ARFSHA256} {
+			if b, err := os.ReadFile(file); err != nil || fleet.Sum(b).String() != digest {
+				t.Errorf("%s was replaced: %v", file, err)
+			}
+		}
+		h.expectFiles("base.arf base.json base.xml content")
+	}
+
+	h.run(ctx, nil, "")
+	if s := h.expect(time.Now(), passing); s.LaterFailure != "" {
+		t.Errorf("a good scan keeps %q", s.LaterFailure)
+	}
+}
+
+// If the same content stops applying, the host has changed, so its earlier pass no longer counts.
+func TestContentThatNoLongerApplies(t *testing.T) {
+	earlier, later := stateWith("pass pass"), stateWith("notapplicable notapplicable")
+	if !earlier.outlives(later, nil) || !strings.HasPrefix(earlier.after(later, nil).Summary.Unknown, "no rule") {
+		t.Errorf("got %+v", earlier.after(later, nil))
+	}
+
+	const skipped = " notapplicable notapplicable"
+	if stateWith("fail"+skipped).outlives(stateWith("pass"+skipped), nil) {
+		t.Error("a host that always skips most rules keeps a failure that was fixed")
+	}
+}
+
+func TestFailedRuleIsExplained(t *testing.T) {
+	h := newHost(t)
+	testcheck.NoError(t, os.Chmod(h.File("secret"), 0o644))
+	h.run(t.Context(), nil, "")
+
+	all, err := h.states(time.Now())
+	testcheck.NoError(t, err)
+	want := fmt.Sprintf("private: found %s (mode 0644, owner %d:%d)", h.File("secret"), os.Getuid(), os.Getgid())
+	if results := all[0].Results; results[0].Detail != "" || results[1].Detail != want {
+		t.Errorf("got %+v, want %q", results, want)
+	}
+}
+
+func TestTailoring(t *testing.T) {
+	h, ctx := newHost(t), t.Context()
+	testcheck.NoError(t, os.Chmod(h.File("secret"), 0o644))
+	h.run(ctx, inputs{"tailoring": "relaxed"}, `the tailoring file has no profile "base"`)
+	h.expectFiles("")
+
+	h.run(ctx, inputs{"tailoring": "relaxed", "profile": "relaxed"}, "")
+	const results = "1/0/1/0 [exists=pass door=manual] "
+	if s := h.expect(time.Now(), results); s.Tailoring != "relaxed" || s.TailoringSHA256 != fleet.Sum([]byte(h.sample("tailoring.xml"))).String() {
+		t.Errorf("got %+v", s)
+	}
+
+	const misspelled = "the tailoring file refers to xccdf_test_rule_exsits, which the content lacks"
+	h.run(ctx, inputs{"tailoring": "typo", "profile": "relaxed"}, misspelled)
+	h.expect(time.Now(), results+"the scan failed: "+misspelled)
+	h.run(ctx, inputs{"tailoring": "relaxed", "tailoringSHA256": "00", "profile": "relaxed"}, "relaxed has the SHA-256")
+	h.run(ctx, inputs{"tailoring": "ds", "profile": "relaxed"}, "expected an XCCDF tailoring file")
+}
+
+// After a failed scan, the earlier results remain, but the host is unknown.
+func TestFailureEndsPass(t *testing.T) {
 	h, realPath := newHost(t), searchPath
 	t.Cleanup(func() { searchPath = realPath })
 	h.run(t.Context(), nil, "")
@@ -156,8 +245,8 @@ func TestFailureReplacesPass(t *testing.T) {
 		in    inputs
 		want  string
 	}{
-		{"absent", nil, "oscap is not installed: install the package openscap-scanner, or openscap-utils on SUSE"},
-		{"kill -SEGV $$", nil, "oscap crashed or was killed (signal 11)"},
+		{"absent", nil, "oscap is not installed: install the package openscap-scanner; on SUSE openscap-utils, and on Ubuntu 22.04 libopenscap8"},
+		{"echo no memory >&2; kill -SEGV $$", nil, "oscap crashed or was killed (signal 11): no memory"},
 		{"echo bad content >&2; exit 1", nil, "oscap exited with code 1: bad content"},
 		{"exit 0", nil, "oscap wrote no results: open " + h.File("results.xml") + ": no such file or directory"},
 		{`printf '<TestResult>' >"$6"`, nil, "cannot read the results of oscap: XML syntax error on line 1: unexpected EOF"},
@@ -181,7 +270,7 @@ func TestFailureReplacesPass(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		h.run(ctx, tt.in, tt.want)
 		cancel()
-		h.expect(time.Now(), "/// [] the scan failed: "+tt.want)
+		h.expect(time.Now(), passing+"the scan failed: "+tt.want)
 		if _, err := os.Stat(h.path("base.xml")); err != nil {
 			t.Errorf("%s: the earlier XML is lost", tt.want)
 		}
@@ -191,9 +280,9 @@ func TestFailureReplacesPass(t *testing.T) {
 func TestInterruptedOrDamaged(t *testing.T) {
 	h := newHost(t)
 	testcheck.NoError(t, os.MkdirAll(h.path(""), 0o700))
-	for range 2 { // the first scan of a profile, and then one after a pass
+	for _, earlier := range []string{"/// [] ", passing} { // the first scan of a profile, and then one after a pass
 		testcheck.NoError(t, os.WriteFile(h.path("base.running"), nil, 0o600))
-		h.expect(time.Now(), "/// [] "+interrupted)
+		h.expect(time.Now(), earlier+interrupted)
 		h.run(t.Context(), nil, "")
 		h.expect(time.Now(), passing)
 	}
@@ -204,7 +293,7 @@ func TestInterruptedOrDamaged(t *testing.T) {
 	h.whileScanning(func() { h.expect(time.Now(), passing) })
 	testcheck.NoError(t, h.save(&pass[0]))
 	testcheck.NoError(t, os.WriteFile(h.path("base.running"), nil, 0o600))
-	h.whileScanning(func() { h.expect(time.Now(), "/// [] "+interrupted) })
+	h.whileScanning(func() { h.expect(time.Now(), passing+interrupted) })
 
 	for _, text := range []string{"{", `{"Version":2}`} {
 		testcheck.NoError(t, os.WriteFile(h.path("base.json"), []byte(text), 0o600))
@@ -233,14 +322,19 @@ func TestInconclusiveResults(t *testing.T) {
 		"pass informational notapplicable": "", "pass notapplicable": "", "manual": "no rule of the profile was checked", "": "no rule of the profile was checked",
 		"pass manual manual": "2 of 3 rules were not checked", "pass error unknown": "2 of 3 rules could not be evaluated", "pass notapplicable notapplicable": "2 of 3 rules do not apply",
 	} {
-		var s state
-		var rules []scap.Result
-		for result := range strings.FieldsSeq(results) {
-			rules = append(rules, scap.Result{Result: result})
-		}
-		s.recordResults(rules)
-		if got, _, _ := strings.Cut(s.Summary.Unknown, ":"); got != want {
+		if got, _, _ := strings.Cut(stateWith(results).Summary.Unknown, ":"); got != want {
 			t.Errorf("%s: got %q, want %q", results, got, want)
 		}
 	}
+}
+
+// stateWith returns the state after a scan whose rules have these results.
+func stateWith(results string) *state {
+	var rules []scap.Result
+	for result := range strings.FieldsSeq(results) {
+		rules = append(rules, scap.Result{Result: result})
+	}
+	s := new(state)
+	s.recordResults(rules)
+	return s
 }

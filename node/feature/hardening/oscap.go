@@ -24,7 +24,7 @@ func findOscap() (string, error) {
 			return filepath.Join(dir, "oscap"), nil
 		}
 	}
-	return "", errors.New("oscap is not installed: install the package openscap-scanner, or openscap-utils on SUSE")
+	return "", errors.New("oscap is not installed: install the package openscap-scanner; on SUSE openscap-utils, and on Ubuntu 22.04 libopenscap8")
 }
 
 // wrapper makes the scan yield CPU and memory to the host's services. Its limit, in KiB, only
@@ -40,6 +40,14 @@ func (l *lastOutput) Write(b []byte) (int, error) {
 	*l = append(*l, b...)
 	*l = (*l)[max(0, len(*l)-keep):]
 	return len(b), nil
+}
+
+// quote returns the output as the end of an error message.
+func (l *lastOutput) quote() string {
+	if words := strings.Fields(string(*l)); len(words) > 0 {
+		return ": " + strings.Join(words, " ")
+	}
+	return ""
 }
 
 // runOscap fails unless oscap has evaluated the rules within a limit of resident memory.
@@ -84,9 +92,9 @@ func runOscap(ctx context.Context, dir string, memoryMiB int, args ...string) er
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case exit.Signal != 0:
-		return fmt.Errorf("oscap crashed or was killed (signal %d)", exit.Signal)
+		return fmt.Errorf("oscap crashed or was killed (signal %d)%s", exit.Signal, stderr.quote())
 	case exit.Code != 0 && exit.Code != 2: // 2 means that a rule did not pass
-		return fmt.Errorf("oscap exited with code %d: %s", exit.Code, strings.Join(strings.Fields(string(stderr)), " "))
+		return fmt.Errorf("oscap exited with code %d%s", exit.Code, stderr.quote())
 	}
 	return nil
 }

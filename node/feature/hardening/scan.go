@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,10 +21,8 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
-	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/scap"
 	"fleet/node/system/digestfile"
@@ -31,8 +30,8 @@ import (
 
 // order is the inputs of a step.
 type order struct {
-	content    string // the name under which the SCAP file is stored
-	sha256     string // if set, the checksum that this file must have
+	content, tailoring storedFile // tailoring has no name if there is none
+
 	profile    string
 	memoryMiB  int  // the limit for oscap
 	maxAgeDays int  // how long the results count
@@ -49,15 +48,15 @@ func parseOrder(inputs map[string]any) (o order, _ error) {
 	}
 
 	o = order{
-		content: text("content", ""),
-		profile: strings.ToLower(scap.ShortID(text("profile", ""))),
-		sha256:  text("sha256", ""),
-		remove:  text("operation", "") == "Remove",
+		content:   storedFile{name: text("content", ""), sha256: text("sha256", "")},
+		tailoring: storedFile{name: text("tailoring", ""), sha256: text("tailoringSHA256", "")},
+		profile:   strings.ToLower(scap.ShortID(text("profile", ""))),
+		remove:    text("operation", "") == "Remove",
 	}
 	o.memoryMiB, _ = strconv.Atoi(text("memoryMiB", "1024")) //nolint:errcheck // 0 is invalid
 	o.maxAgeDays, _ = strconv.Atoi(text("maxAgeDays", "35")) //nolint:errcheck // likewise
 
-	lacksContent := o.content == "" && !o.remove
+	lacksContent := o.content.name == "" && !o.remove
 	if o.memoryMiB < 1 || o.maxAgeDays < 1 || lacksContent {
 		return o, errors.New("content is required, and memoryMiB and maxAgeDays must be positive numbers")
 	}
@@ -89,6 +88,7 @@ func (p *Part) removeProfile(profile string) error {
 	return errors.Join(
 		rmtree.All(p.path(profile+".json")),
 		rmtree.All(p.path(profile+".xml")),
+		rmtree.All(p.path(profile+".arf")),
 		rmtree.All(p.path(profile+".running")),
 		p.prune(),
 	)
@@ -96,18 +96,21 @@ func (p *Part) removeProfile(profile string) error {
 
 // scanProfile runs a scan, and stores its results or its failure as the profile's state.
 func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
-	// stateErr is returned only after the marker is written, so that a failed attempt also hides
-	// the earlier results.
-	earlier, stateErr := p.states(time.Now())
-	i := slices.IndexFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
-	known := i >= 0
-	if !known && len(earlier) >= maxProfiles {
+	// stateErr is returned only after the marker is written, so that an earlier pass does not
+	// outlive a failed attempt.
+	all, stateErr := p.states(time.Now())
+	var earlier *state
+	if i := slices.IndexFunc(all, func(s state) bool { return s.Summary.Profile == o.profile }); i >= 0 {
+		earlier = &all[i]
+	}
+	known := earlier != nil
+	if !known && len(all) >= maxProfiles {
 		return fmt.Errorf("a host keeps the results of %d profiles: remove one with fleet hardening rm", maxProfiles)
 	}
-	if known && earlier[i].Summary.Unknown == interrupted {
+	if known && earlier.Summary.Unknown == interrupted {
 		// So far, only the old marker records the interruption, and a marker is ignored while a scan
-		// runs. Save the interruption in PROFILE.json, or the results from before it would reappear.
-		stateErr = p.save(&earlier[i])
+		// runs. Save the interruption in PROFILE.json, or a pass from before it would count again.
+		stateErr = p.save(earlier)
 	}
 
 	p.scanning.Store(o.profile)
@@ -122,7 +125,8 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 	s := &state{Version: stateVersion, MaxAgeDays: o.maxAgeDays}
 	s.Summary = inventoryspec.ScapSummary{
 		Profile:     o.profile,
-		Content:     o.content,
+		Content:     o.content.name,
+		Tailoring:   o.tailoring.name,
 		StartTime:   time.Now(),
 		ExecutionId: string(t.Command),
 	}
@@ -130,179 +134,127 @@ func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
 	if !known && fleet.KindOf(scanErr) == fleet.NotFound { // a misspelled name must not leave a profile behind
 		return errors.Join(scanErr, rmtree.All(marker), p.prune())
 	}
-	return p.finishScan(t, s, marker, scanErr)
+	return p.finishScan(t, s, earlier, marker, scanErr)
 }
 
 // finishScan saves the outcome of a scan, prints its totals and removes its marker file. It fails
-// if the scan failed with scanErr, or if its results cannot be relied on.
-func (p *Part) finishScan(t *runcmd.Task, s *state, marker string, scanErr error) error {
+// if the scan failed with scanErr, or if its results cannot be relied on. earlier may be nil.
+func (p *Part) finishScan(t *runcmd.Task, s, earlier *state, marker string, scanErr error) error {
 	s.Summary.EndTime = time.Now()
-	if scanErr != nil {
-		// PROFILE.xml is not removed, because it remains valid evidence of the earlier scan.
-		s.Summary.Unknown = "the scan failed: " + scanErr.Error()
-	}
-	if err := p.save(s); err != nil {
-		return err
-	}
-
-	if s.Results != nil {
+	if scanErr == nil {
 		sum := &s.Summary
 		fmt.Fprintf(t.Stdout, "%s: %s passed, %s failed, %s manual, %s not applicable\n",
 			sum.Profile, sum.PassedCount, sum.FailedCount, sum.ManualCount, sum.NotApplicableCount)
 	}
 
+	keepsEarlier := earlier != nil && earlier.outlives(s, scanErr)
+	if scanErr == nil && !keepsEarlier {
+		scanErr = p.keepFiles(t.DirPath, s)
+	}
+	if scanErr != nil {
+		s.Summary.Unknown = "the scan failed: " + scanErr.Error()
+	}
+
+	problem := s.Summary.Unknown
+	if keepsEarlier {
+		s = earlier.after(s, scanErr)
+		problem += "; the earlier results are kept"
+	}
+	if err := p.save(s); err != nil {
+		return err
+	}
+
 	// The marker goes only after the results are saved, so that a crash cannot leave an earlier pass.
 	cleanupErr := errors.Join(rmtree.All(marker), p.prune())
-	if s.Summary.Unknown != "" {
-		return errors.New(s.Summary.Unknown)
+	if problem != "" {
+		return errors.New(problem)
 	}
 	return cleanupErr
 }
 
+// The files that oscap writes into the directory of the command.
+const resultsFile, arfFile = "results.xml", "results.arf"
+
 // scan fetches the content, runs oscap on it, and puts the results in s. dir is for temporary files.
-func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err error) {
+func (p *Part) scan(ctx context.Context, o order, s *state, dir string) error {
 	program, err := findOscap()
 	if err != nil {
 		return err
 	}
-	s.Summary.ContentSHA256, err = p.fetch(ctx, o)
+	s.Summary.ContentSHA256, s.Summary.TailoringSHA256, err = p.fetchFiles(ctx, o)
+	if err != nil {
+		return err
+	}
+	profile, err := p.findProfile(o.profile, s.Summary.ContentSHA256, s.Summary.TailoringSHA256)
 	if err != nil {
 		return err
 	}
 
-	content := p.path(s.Summary.ContentSHA256)
-	results := filepath.Join(dir, "results.xml")
-	f, err := os.Open(content)
-	if err != nil {
-		return err
-	}
-	profiles, parseErr := scap.Profiles(f)
-	closeErr := f.Close()
-	removeErr := rmtree.All(results) // an existing file must not be taken for this scan's results
-	if err := errors.Join(parseErr, closeErr, removeErr); err != nil {
+	results, arf := filepath.Join(dir, resultsFile), filepath.Join(dir, arfFile)
+	if err := errors.Join(rmtree.All(results), rmtree.All(arf)); err != nil { // they must not be taken for this scan's
 		return err
 	}
 
-	profile, err := scap.FindProfile(profiles, o.profile)
-	if err != nil {
+	args := []string{program, "xccdf", "eval", "--profile", profile, "--results", results, "--results-arf", arf}
+	if s.Summary.TailoringSHA256 != "" {
+		args = append(args, "--tailoring-file", p.path(s.Summary.TailoringSHA256))
+	}
+	if err := runOscap(ctx, dir, o.memoryMiB, append(args, p.path(s.Summary.ContentSHA256))...); err != nil {
 		return err
 	}
-
-	err = runOscap(ctx, dir, o.memoryMiB, program, "xccdf", "eval", "--profile", profile, "--results", results, content)
-	if err != nil {
-		return err
-	}
-	return p.keepResults(results, o.profile, s)
+	return s.readResults(results, arf)
 }
 
-// keepResults reads oscap's results file into s, and moves it into the data directory.
-func (p *Part) keepResults(results, profile string, s *state) error {
-	f, err := os.Open(results)
-	if err != nil {
-		return fmt.Errorf("oscap wrote no results: %w", err)
-	}
-	version, rules, err := scap.ParseResults(f)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("cannot read the results of oscap: %w", err)
-	}
-
-	file, err := digestfile.Identify(results)
-	if err != nil {
-		return err
-	}
-	if err := os.Chmod(results, 0o600); err != nil {
-		return err
-	}
-	kept := p.path(profile + ".xml")
-	if err := os.Rename(results, kept); err != nil {
-		return err
-	}
-
-	s.Summary.ContentVersion = version
-	s.Summary.ResultFile = kept
-	s.Summary.ResultSHA256 = file.SHA256
-	s.recordResults(rules)
-	return nil
-}
-
-// recordResults adds the results to s. It sets Summary.Unknown if they are too incomplete to rely on.
-func (s *state) recordResults(rules []scap.Result) {
-	counts := map[string]int{}
-	for _, r := range rules {
-		counts[r.Result]++
-		s.Results = append(s.Results, inventoryspec.ScapResult{
-			Profile:  s.Summary.Profile,
-			Rule:     r.Rule,
-			Result:   r.Result,
-			Severity: r.Severity,
-			Title:    r.Title,
-		})
-	}
-
-	skipped := counts[scap.NotApplicable]
-	checked := counts[scap.Pass] + counts[scap.Fail]
-	withoutError := checked + skipped + counts[scap.Manual] + counts["informational"]
-	broken := len(rules) - withoutError
-
-	sum := &s.Summary
-	sum.PassedCount = inventoryspec.N(counts[scap.Pass])
-	sum.FailedCount = inventoryspec.N(counts[scap.Fail])
-	sum.ManualCount = inventoryspec.N(counts[scap.Manual])
-	sum.NotApplicableCount = inventoryspec.N(skipped)
-	sum.ErrorCount = inventoryspec.N(broken)
-
-	// A scan that checked little or nothing must not look like a pass.
-	mostlyManual := 2*counts[scap.Manual] > len(rules)
-	mostlySkipped := 2*skipped > len(rules)
-	switch {
-	case broken > 0:
-		sum.Unknown = fmt.Sprintf("%d of %d rules could not be evaluated", broken, len(rules))
-	case checked == 0:
-		sum.Unknown = "no rule of the profile was checked: the content may be for another operating system or release"
-	case mostlyManual:
-		sum.Unknown = fmt.Sprintf("%d of %d rules were not checked: oscap may lack a check engine that the content needs",
-			counts[scap.Manual], len(rules))
-	case mostlySkipped:
-		sum.Unknown = fmt.Sprintf("%d of %d rules do not apply: the content may treat this host as a container, for example if it has no kernel package", skipped, len(rules))
-	}
-}
-
-// fetch downloads the content, and returns its SHA-256. Content can run scripts as root, so only
-// a file that the required number of voters list as hardening content is used.
-func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
-	all, err := filestore.AskVoters(ctx, p.host, rpc.MethodStoredSets, &rpc.Empty{})
-	if err != nil {
-		return "", fleet.Errorf(fleet.Unavailable, "cannot ask the voters for the content: %v", err)
-	}
-	i := slices.IndexFunc(all.Sets, func(set rpc.StoredSet) bool {
-		return set.Type == fleet.HardeningContentType && set.Name == o.content
-	})
-	if i < 0 {
-		return "", fleet.Errorf(fleet.NotFound, "there is no stored content %.120q: see fleet hardening content ls", o.content)
-	}
-
-	sha256, err := p.download(ctx, o, all.Sets[i])
-	if fleet.KindOf(err) == fleet.NotFound {
-		// Drop the kind NotFound, which scanProfile would take for a misspelled name.
-		return "", fmt.Errorf("no voter has the file %s: store it again with fleet hardening content put", o.content)
-	}
-	return sha256, err
-}
-
-// download copies the only file of a set to this host, unless it is cached, and returns its SHA-256.
-func (p *Part) download(ctx context.Context, o order, set rpc.StoredSet) (string, error) {
-	from := p.files.From(set.Stores, set.Former)
-	file, err := from.Single(ctx, set.Manifest.String())
+// findProfile returns the full ID of a profile, given the digests of the content and of any tailoring file.
+func (p *Part) findProfile(name, contentSHA256, tailoringSHA256 string) (string, error) {
+	profiles, err := parseFile(p.path(contentSHA256), scap.Profiles)
 	if err != nil {
 		return "", err
 	}
-	if o.sha256 != "" && o.sha256 != file.SHA256 {
-		return "", fmt.Errorf("%s has the SHA-256 %s, not %s", o.content, file.SHA256, o.sha256)
+	if tailoringSHA256 == "" {
+		return scap.FindProfile(profiles, name)
 	}
 
-	cached, _ := digestfile.Identify(p.path(file.SHA256)) //nolint:errcheck // then it is not cached
-	if cached == file {
-		return file.SHA256, nil
+	tailoring, err := parseFile(p.path(tailoringSHA256), scap.ParseTailoring)
+	if err != nil {
+		return "", err
 	}
-	return file.SHA256, from.Download(ctx, file, p.path(file.SHA256))
+	id, err := scap.FindTailoredProfile(tailoring.Profiles, name)
+	if err != nil {
+		return "", err
+	}
+	return parseFile(p.path(contentSHA256), func(content io.Reader) (string, error) { return id, tailoring.CheckAgainst(content, id) })
+}
+
+func parseFile[T any](path string, parse func(io.Reader) (T, error)) (value T, _ error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return value, err
+	}
+	defer f.Close() //nolint:errcheck // read only
+	return parse(f)
+}
+
+// keepFiles moves oscap's files from dir into the data directory, and names them in s.
+func (p *Part) keepFiles(dir string, s *state) (err error) {
+	sum := &s.Summary
+	sum.ResultFile = p.path(sum.Profile + ".xml")
+	if sum.ResultSHA256, err = moveFile(filepath.Join(dir, resultsFile), sum.ResultFile); err != nil {
+		return err
+	}
+	sum.ARFFile = p.path(sum.Profile + ".arf")
+	sum.ARFSHA256, err = moveFile(filepath.Join(dir, arfFile), sum.ARFFile)
+	return err
+}
+
+// moveFile makes a file private, renames it, and returns its SHA-256.
+func moveFile(from, to string) (string, error) {
+	file, err := digestfile.Identify(from)
+	if err != nil {
+		return "", err
+	}
+	if err := os.Chmod(from, 0o600); err != nil {
+		return "", err
+	}
+	return file.SHA256, os.Rename(from, to)
 }

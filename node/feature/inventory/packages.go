@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/system/snaps"
 )
 
 // Paths of the package databases. Where there are alternatives, a host has one of them.
@@ -32,7 +33,7 @@ var (
 // enough to call every few seconds.
 func (h host) packagesStamp() string {
 	var stamp strings.Builder
-	for _, dbPath := range slices.Concat([]string{dpkgStatus}, apkPaths, rpmPaths) {
+	for _, dbPath := range slices.Concat([]string{dpkgStatus, snaps.StateFile}, apkPaths, rpmPaths) {
 		for _, file := range []string{dbPath, dbPath + "-wal"} { // SQLite writes to the WAL file first
 			if info, err := os.Stat(h.path(file)); err == nil {
 				fmt.Fprintf(&stamp, "%s %d %d\n", file, info.Size(), info.ModTime().UnixNano())
@@ -60,12 +61,32 @@ func (h host) applications(ctx context.Context) ([]inventoryspec.Application, er
 	if !used {
 		return nil, inventoryspec.ErrUnsupported
 	}
+	all = append(all, h.snaps()...)
 
 	sortKey := func(a inventoryspec.Application) string {
 		return a.Name + "\x00" + a.Architecture + "\x00" + a.FullVersion
 	}
 	slices.SortStableFunc(all, func(a, b inventoryspec.Application) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return all, nil
+}
+
+// snapManager is the Manager of a snap.
+const snapManager = "snap"
+
+func (h host) snaps() (all []inventoryspec.Application) {
+	for _, s := range snaps.List(h.root) {
+		all = append(all, inventoryspec.Application{
+			Name:            s.Name,
+			ApplicationType: cmp.Or(s.Type, "app"),
+			Version:         s.Version,
+			FullVersion:     s.Version,
+			Release:         s.Revision,
+			Architecture:    s.Architecture,
+			Summary:         s.Summary,
+			Manager:         snapManager,
+		})
+	}
+	return all
 }
 
 // database reads a package manager's database.

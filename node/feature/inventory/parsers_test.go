@@ -120,6 +120,17 @@ func TestApk(t *testing.T) {
 	})
 }
 
+func TestSnapsAreApplications(t *testing.T) {
+	h := tree(t, map[string]string{
+		"/lib/apk/db/installed":            "P:musl\nV:1.2.5-r0\n\n",
+		"/var/lib/snapd/snaps/lxd_7.snap":  "",
+		"/snap/lxd/current/meta/snap.yaml": "version: 5.0.3\n",
+	})
+	got, err := h.applications(t.Context())
+	testcheck.NoError(t, err)
+	equal(t, got[:1], []inventoryspec.Application{{Name: "lxd", ApplicationType: "app", Version: "5.0.3", FullVersion: "5.0.3", Manager: "snap"}})
+}
+
 func TestUnits(t *testing.T) {
 	equal(t, joinUnits([]service.LoadedUnit{
 		{Name: "ssh.service", Description: "OpenBSD Secure Shell server", Load: "loaded", Active: "active", Sub: "running"},

@@ -155,7 +155,9 @@ func (w *replacedWatch) packagesBefore(ctx context.Context) (packages []inventor
 		return nil, err
 	}
 	for _, a := range installed {
-		packages = append(packages, inventoryspec.Replaced{Name: a.Name, Source: a.Source})
+		if a.Manager != snapManager {
+			packages = append(packages, inventoryspec.Replaced{Name: a.Name, Source: a.Source})
+		}
 	}
 	return packages, nil
 }
@@ -169,6 +171,9 @@ func (i *Inventory) previousPackages() (all []inventoryspec.Replaced) {
 	c, _ := inventoryspec.Unpack(packed) //nolint:errcheck // there is no report yet
 	for _, row := range c.Rows {
 		cell := func(name string) string { return row[slices.Index(c.Attributes, name)] }
+		if cell("Manager") == snapManager { // it can have the name of a package
+			continue
+		}
 		all = append(all, inventoryspec.Replaced{
 			Name:          cell("Name"),
 			FullVersion:   cell("FullVersion"),

@@ -209,7 +209,8 @@ func (q *queryRun) readManagers(o *packageOrder) error {
 		return nil
 	}
 
-	err := q.db.run("SELECT DISTINCT Manager FROM row_application LIMIT 8", func(s *sqlite3.Stmt) error {
+	// Snaps are left out, so that a fleet of Ubuntu hosts still has one format.
+	err := q.db.run("SELECT DISTINCT Manager FROM row_application WHERE Manager IS NOT 'snap' LIMIT 8", func(s *sqlite3.Stmt) error {
 		o.managers = append(o.managers, s.ColumnText(0))
 		return nil
 	})
@@ -225,7 +226,7 @@ func (q *queryRun) readManagers(o *packageOrder) error {
 	const sampleOfHost = `
 		SELECT Manager
 		FROM has_application JOIN row_application USING ("row id")
-		WHERE "host id" = id
+		WHERE "host id" = id AND Manager IS NOT 'snap'
 		LIMIT 31`
 	const mostCommon = `SELECT Manager FROM (` + sampleOfHost + `) GROUP BY 1 ORDER BY count(*) DESC`
 	managerByHost := `SELECT node, (` + mostCommon + `) FROM host WHERE ` + q.onlyHostsCondition()

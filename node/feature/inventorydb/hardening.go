@@ -53,7 +53,7 @@ type scanProblems map[string]string
 func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	byHost := map[fleet.NodeID]scanProblems{}
 	query := `
-		SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256
+		SELECT node_id, lower(Profile), coalesce("Unknown", Stale, ''), Content, ContentSHA256, Tailoring, TailoringSHA256
 		FROM "all hosts" n
 		CROSS JOIN main.has_scap_summary h ON h."host id" = n.host
 		JOIN main.row_scap_summary USING ("row id")
@@ -61,7 +61,10 @@ func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 	err := q.db.run(query, func(s *sqlite3.Stmt) error {
 		id, profile, problem := fleet.NodeID(s.ColumnText(0)), s.ColumnText(1), s.ColumnText(2)
 		if problem == "" && q.at == nil {
-			problem = whyContentReplaced(q.request.Store, s.ColumnText(3), s.ColumnText(4))
+			problem = cmp.Or(
+				whyContentReplaced(q.request.Store, s.ColumnText(3), s.ColumnText(4)),
+				whyContentReplaced(q.request.Store, s.ColumnText(5), s.ColumnText(6)),
+			)
 		}
 		if byHost[id] == nil {
 			byHost[id] = scanProblems{}
@@ -78,7 +81,7 @@ func (q *queryRun) requireScans(nodes []*fleet.Node, profiles []string) error {
 }
 
 // whyContentReplaced returns why a scan no longer counts if another file was stored under the name of
-// its content, or "". Removing the content adds no rules, so the scan then counts until its age limit.
+// its content or tailoring file, or "". Removing the content adds no rules, so the scan then counts until its age limit.
 func whyContentReplaced(store *state.Store, name, checksum string) string {
 	v := store.Newest(fleet.HardeningContentType, name)
 	if v == nil {

@@ -110,7 +110,7 @@ func (q *queryRun) whyNoPattern(c condition, pattern string) (string, error) {
 // columnValues lists all values of the columns that have only a few. A value that a collector gains
 // must be added here.
 var columnValues = map[string][]string{
-	"application.manager":          {"dpkg", "rpm", "apk", "windows", "app", "pkg"},
+	"application.manager":          {"dpkg", "rpm", "apk", "snap", "windows", "app", "pkg"},
 	"association.severity":         association.Severities,
 	"association.status":           {"InSync", "Corrected", "Drifted", "Failed", "Unknown"},
 	"component.status":             {"installed", "incomplete"},

@@ -21,6 +21,7 @@ import (
 	"fleet/node/system/disk"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgtool"
+	"fleet/node/system/snaps"
 )
 
 const (
@@ -96,7 +97,7 @@ func (w *worker) scan(ctx context.Context) error {
 	// Decide fills in the report's patches, and returns when the next waiting update is approved.
 	w.due = f.Decide(w.report, w.baseline, w.order.Only, w.saved.Seen, now())
 	w.reportDoubts(f, refreshProblem)
-	w.report.Snaps = installedSnaps(w.tools)
+	w.report.Snaps = snaps.Names(w.tools.Path("/"))
 	w.noteUncovered()
 
 	w.report.Reboot, w.report.Restart = rebootReasons(w.tools.Path("/"), f)

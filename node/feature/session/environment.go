@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/system/process"
+	"fleet/node/system/snaps"
 )
 
 // maxClientEnv is how many environment variables a client may set.
@@ -29,7 +30,7 @@ func defaultEnvironment() []string {
 	if runtime.GOOS == "windows" { // skip the files in /etc: on Windows, any user can create \etc
 		return nil
 	}
-	env := map[string]string{"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	env := map[string]string{"PATH": snaps.ExtendPath("/", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")}
 	for _, name := range systemFiles {
 		readEnvironment(name, env)
 	}

@@ -113,6 +113,9 @@ func (s *session) negotiate(conn net.Conn, pending *pendingLogin) *negotiation {
 		},
 	}
 	server.AddHostKey(s.HostKey)
+	if s.ECDSAKey != nil {
+		server.AddHostKey(s.ECDSAKey)
+	}
 
 	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	s.conn, n.channels, n.requests, n.protocolErr = ssh.NewServerConn(conn, server)

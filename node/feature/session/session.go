@@ -61,8 +61,9 @@ type Config struct {
 	// Start starts the login process, and sets its user, mark and cgroup.
 	Start process.Starter
 
-	HostKey ssh.Signer
-	Framed  bool // the client uses the framed protocol instead of SSH
+	HostKey  ssh.Signer
+	ECDSAKey ssh.Signer // a second host key, or nil
+	Framed   bool       // the client uses the framed protocol instead of SSH
 
 	// Record receives the plaintext recording, in whole lines. While a Write blocks, the user's
 	// output waits. An error ends the session, and a blocked Write must fail when Serve's context

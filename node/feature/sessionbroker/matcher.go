@@ -32,6 +32,7 @@ type meeting struct {
 type arrival struct {
 	*transport.Conn
 	framed bool
+	ecdsa  bool // see sessionwire.Hello.ECDSA
 }
 
 func newMatcher() *matcher { return &matcher{meetings: map[fleet.PublicKey]*meeting{}} }
@@ -106,7 +107,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	m, release := d.acquire(h.Key)
 	defer release()
 	select {
-	case m.conn <- arrival{conn, h.Framed}:
+	case m.conn <- arrival{Conn: conn, framed: h.Framed, ecdsa: h.ECDSA}:
 		return nil
 	case <-time.After(sessionwire.MatchTimeout):
 		return fleet.Errorf(fleet.Expired, "no ticket for the client's key arrived in time")
@@ -125,6 +126,9 @@ func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w sessionwire.
 	case conn := <-m.conn:
 		w.Framed = w.Framed && conn.framed
 		conn.framed = w.Framed
+		if !conn.ecdsa {
+			w.ECDSAKey = nil
+		}
 		err := wire.WriteFrame(conn, wire.MustMarshal(w))
 		if err == nil {
 			err = conn.SetDeadline(time.Time{})

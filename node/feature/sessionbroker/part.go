@@ -13,8 +13,6 @@ package sessionbroker
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/sha256"
 	"errors"
 	"log/slog"
 	"net"
@@ -63,7 +61,9 @@ type Part struct {
 	policy Policy
 
 	matcher *matcher
-	key     func() ssh.Signer // the SSH host key, which clients receive in the Welcome
+
+	// The SSH host keys, which clients receive in the Welcome.
+	key, ecdsaKey func() ssh.Signer
 
 	spool func() *recordings.Spool // holds session reports until the voters have them
 
@@ -73,10 +73,11 @@ type Part struct {
 // NewPart returns the session server for h.
 func NewPart(h Host, policy Policy) *Part {
 	p := &Part{
-		host:    h,
-		policy:  policy,
-		matcher: newMatcher(),
-		key:     sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) }),
+		host:     h,
+		policy:   policy,
+		matcher:  newMatcher(),
+		key:      sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) }),
+		ecdsaKey: sync.OnceValue(func() ssh.Signer { return ecdsaServerKey(h.Key()) }),
 	}
 
 	sendReport := func(ctx context.Context, report *rpc.SessionReport) error {
@@ -88,17 +89,6 @@ func NewPart(h Host, policy Policy) *Part {
 	})
 	h.AddCollector(collector{p})
 	return p
-}
-
-// serverKey derives a stable SSH host key from a signature that only this host can make, and
-// that it never reveals.
-func serverKey(agent identity.PrivateKey) ssh.Signer {
-	seed := sha256.Sum256(agent.Sign(identity.UseSession, []byte("key of the SSH server")))
-	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
-	if err != nil {
-		panic(err) // cannot fail for an Ed25519 key
-	}
-	return signer
 }
 
 // Run accepts session connections until ctx is done.

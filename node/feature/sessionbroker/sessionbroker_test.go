@@ -305,6 +305,26 @@ func claim(conn *transport.Conn, key fleet.PublicKey, signer identity.PrivateKey
 	return wire.WriteFrame(conn, wire.MustMarshal(sessionwire.Hello{Key: key, Signature: signer.Sign(identity.UseSession, bound)}))
 }
 
+// Released clients accept only the Ed25519 key, but would choose the other if it were offered.
+func TestECDSAKeyOnlyOnRequest(t *testing.T) {
+	w := newWorld(t)
+	d := w.serve(&w.cert)
+	for _, asks := range []bool{true, false} {
+		v, command := w.handshake()
+		v.ECDSA = asks
+		conn := must(w.dial())
+		testcheck.NoError(t, v.SendHello(conn))
+		admitted, err := d.admit(t.Context(), v.Key.Public(), sessionwire.Welcome{Ticket: w.order(command, w.voters...), ECDSAKey: []byte{1}})
+		testcheck.NoError(t, err)
+		welcome, err := v.AwaitWelcome(conn)
+		testcheck.NoError(t, err)
+		if admitted.ecdsa != asks || (welcome.ECDSAKey != nil) != asks {
+			t.Errorf("the client asks: %t; the host offers it: %t, and sent %v", asks, admitted.ecdsa, welcome.ECDSAKey)
+		}
+		testcheck.NoError(t, admitted.Close())
+	}
+}
+
 // A side that runs 0.3.0 never sets Framed.
 func TestFramedNeedsBothSides(t *testing.T) {
 	w := newWorld(t)

@@ -58,7 +58,12 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
 
-	welcome := sessionwire.Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true}
+	welcome := sessionwire.Welcome{
+		Ticket:   t.Ticket,
+		HostKey:  p.key().PublicKey().Marshal(),
+		ECDSAKey: p.ecdsaKey().PublicKey().Marshal(),
+		Framed:   true,
+	}
 	conn, err := p.matcher.admit(ctx, o.Key, welcome)
 	if err != nil {
 		return err
@@ -86,6 +91,9 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 	config.Warnings = warnings
 	config.Tunnels = t.Tunnels
 	config.Framed = conn.framed
+	if conn.ecdsa {
+		config.ECDSAKey = p.ecdsaKey()
+	}
 	config.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 
 	checkRevoked := func() {

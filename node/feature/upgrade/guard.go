@@ -222,8 +222,8 @@ func (b *rollback) restartAgent(ctx context.Context, r *Record) error {
 	}
 
 	g := b.guard
-	if err := g.Manager.Relabel(ctx, r.Program); err != nil {
-		g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
+	if err := g.Manager.AllowToRun(ctx, r.Program); err != nil {
+		g.Log.Warn("a security policy may keep the previous binary from starting", "err", err)
 	}
 	if err := g.Manager.Restart(ctx); err != nil {
 		return fmt.Errorf("start %s: %w", r.From.Version, err)

@@ -179,7 +179,7 @@ func (s *Step) reinstallIfReplaced(ctx context.Context, o upgradeorder.Order, wa
 		return errors.Join(err, p.discard())
 	}
 	s.printf("%s had been replaced, and is %s again", p.program, s.Version)
-	return mgr.Relabel(ctx, p.program)
+	return mgr.AllowToRun(ctx, p.program)
 }
 
 // replace downloads and checks the new binary, waits for other commands to end, and installs it.
@@ -228,7 +228,7 @@ func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeor
 // check runs the new binary's version command. It rejects a binary that does not start, hangs,
 // is for another platform, or cannot read this host's data.
 func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installation, o upgradeorder.Order) (upgradeorder.Facts, error) {
-	if err := mgr.Relabel(ctx, p.downloadPath()); err != nil {
+	if err := mgr.AllowToRun(ctx, p.downloadPath()); err != nil {
 		return upgradeorder.Facts{}, err
 	}
 
@@ -296,7 +296,7 @@ func (s *Step) installGuarded(ctx context.Context, mgr service.UpgradeManager, p
 	if err := p.backUp(); err != nil {
 		return errors.Join(err, p.discard())
 	}
-	if err := mgr.Relabel(ctx, p.previousPath()); err != nil {
+	if err := mgr.AllowToRun(ctx, p.previousPath()); err != nil {
 		return errors.Join(err, p.discard())
 	}
 
@@ -323,7 +323,7 @@ func (s *Step) installGuarded(ctx context.Context, mgr service.UpgradeManager, p
 	if err := p.replaceBinary(); err != nil {
 		return s.undo(p, err)
 	}
-	if err := mgr.Relabel(ctx, p.program); err != nil {
+	if err := mgr.AllowToRun(ctx, p.program); err != nil {
 		return s.undo(p, err)
 	}
 

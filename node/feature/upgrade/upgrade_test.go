@@ -50,9 +50,9 @@ type manager struct {
 	hang            bool
 }
 
-func (m *manager) CheckMainPID(context.Context, int) error { return m.runsErr }
-func (m *manager) Program() string                         { return filepath.Join(m.dir, "fleet") }
-func (m *manager) Relabel(context.Context, string) error   { return nil }
+func (m *manager) CheckMainPID(context.Context, int) error  { return m.runsErr }
+func (m *manager) Program() string                          { return filepath.Join(m.dir, "fleet") }
+func (m *manager) AllowToRun(context.Context, string) error { return nil }
 func (m *manager) Output(ctx context.Context, args ...string) ([]byte, error) {
 	if m.hang {
 		<-ctx.Done()

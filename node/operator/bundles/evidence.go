@@ -1,6 +1,6 @@
 package bundles
 
-// Evidence is a folder with a fleet's audit trail and its patch and compliance reports. A signed
+// Evidence is a folder with a fleet's audit trail and its patch, hardening and compliance reports. A signed
 // manifest lists the digest of each file, together with notes on any gaps in the data.
 
 import (
@@ -25,6 +25,7 @@ import (
 	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/system/digestfile"
+	"fleet/node/transport"
 )
 
 // The files of evidence.
@@ -42,6 +43,10 @@ type EvidenceOptions struct {
 	MaxAge patching.MaxAge
 	Key    identity.PrivateKey
 	Now    time.Time
+
+	// WithARF copies OpenSCAP's own report of each hardening scan from its host, with Dial.
+	WithARF bool
+	Dial    transport.DialFunc
 }
 
 // WriteEvidence writes the fleet's records to a new folder in dir.
@@ -143,23 +148,34 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	if err := f.saveRecords(records); err != nil {
 		return nil, err
 	}
-	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
+	hardeningNotes, err := f.addHardening(ctx, api, nodes, o)
+	if err != nil {
+		return nil, fmt.Errorf("the hardening results: %w", err)
+	}
+	return slices.Concat(notes, hosts.Notes, changes.Notes(), hardeningNotes), nil
 }
 
 // saveRecords writes each record to the JSON file that its key names. It then lists those files in
 // the manifest, after the audit trail, which must already be in the folder.
 func (f *Folder) saveRecords(records map[string]any) error {
 	for name, value := range records {
-		b, err := json.MarshalIndent(value, "", " ")
-		if err != nil {
-			return err
-		}
-		if err := saveFile(filepath.Join(f.Dir, name), append(b, '\n')); err != nil {
+		if err := f.saveJSON(name, value); err != nil {
 			return err
 		}
 	}
+	return f.list(append([]string{auditFile}, slices.Sorted(maps.Keys(records))...)...)
+}
 
-	names := append([]string{auditFile}, slices.Sorted(maps.Keys(records))...)
+func (f *Folder) saveJSON(name string, value any) error {
+	b, err := json.MarshalIndent(value, "", " ")
+	if err != nil {
+		return err
+	}
+	return saveFile(filepath.Join(f.Dir, name), append(b, '\n'))
+}
+
+// list adds files of the folder to the manifest.
+func (f *Folder) list(names ...string) error {
 	for _, name := range names {
 		file, err := digestfile.Identify(filepath.Join(f.Dir, name))
 		if err != nil {

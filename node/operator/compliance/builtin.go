@@ -14,7 +14,6 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
 	"fleet/node/spec/advisory"
-	"fleet/node/spec/scap"
 )
 
 // Names of built-in rules.
@@ -31,7 +30,7 @@ const hardeningQuery = `-- title: Hosts pass the hardening profile %s
 -- severity: medium
 SELECT node, node_id, FailedCount, PassedCount, ManualCount, Content, ContentSHA256, EndTime, ResultSHA256 FROM scap_summary WHERE Profile = %s AND FailedCount > 0`
 
-// builtInRules returns the rules for exploited vulnerabilities and, if scans is set, for each scanned profile.
+// builtInRules returns the rules for exploited vulnerabilities and, if scans is set, for each hardening profile.
 func builtInRules(ctx context.Context, api *client.Client, at string, scans bool) (rules []fleet.DefinitionView, _ error) {
 	sets, err := definitions.All(ctx, api, fleet.AdvisoriesType)
 	if errors.Is(err, definitions.ErrOldVoters) {
@@ -46,17 +45,11 @@ func builtInRules(ctx context.Context, api *client.Client, at string, scans bool
 		return rules, nil
 	}
 
-	const sql = "SELECT DISTINCT Profile FROM scap_summary ORDER BY 1 LIMIT 100"
-	profiles, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, RowsOnly: true})
+	profiles, err := hardeningProfiles(ctx, api, at)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the hardening profiles: %w", err)
 	}
-	for _, row := range query.Texts(profiles) {
-		// Hosts report the names, so validate them before they become part of a query.
-		profile := row[0]
-		if scap.CheckName(profile) != nil {
-			continue
-		}
+	for _, profile := range profiles {
 		rules = append(rules, fleet.DefinitionView{
 			Name:    HardeningPrefix + profile,
 			Content: fmt.Sprintf(hardeningQuery, profile, query.Literal(profile)),

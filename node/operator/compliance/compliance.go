@@ -14,6 +14,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -81,6 +82,7 @@ func newStanding(rule, title, severity string, hosts []Verdict) *Standing {
 // evidence still lists them. It returns an error only if the hosts cannot be listed.
 func (s *Standing) fail(ctx context.Context, api *client.Client, at string, cause error) error {
 	s.Problem = cause.Error()
+	s.Hosts, s.Compliant = nil, 0
 	nodes, err := queriedNodes(ctx, api, at)
 	for _, n := range nodes { // the caller returns the standing even with an error
 		s.Hosts = append(s.Hosts, Verdict{ID: n.InstanceId, Name: n.Name, Status: patching.Unknown, Reason: s.Problem})
@@ -139,6 +141,9 @@ func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.Def
 // other rules can still be evaluated.
 func judgeStored(ctx context.Context, api *client.Client, at string, v *fleet.DefinitionView) (*Standing, error) {
 	s, err := Judge(ctx, api, at, v.Name, v.Bytes())
+	if profile, isHardening := strings.CutPrefix(v.Name, HardeningPrefix); isHardening && err == nil {
+		s, err = withHardeningPolicy(ctx, api, at, profile, s)
+	}
 	switch {
 	case s == nil: // the rule does not parse
 		return unreadableRule(ctx, api, at, v, err)

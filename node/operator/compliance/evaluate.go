@@ -61,7 +61,7 @@ func AllRules(ctx context.Context, api *client.Client, at string) ([]*Standing, 
 }
 
 // allRules returns the definitions of the stored and built-in rules, without evaluating them.
-// withHardening adds a rule for each hardening profile that hosts were scanned with. If only the
+// withHardening adds a rule for each hardening profile that is in use. If only the
 // built-in rules cannot be listed, it returns the stored ones with the error.
 func allRules(ctx context.Context, api *client.Client, at string, withHardening bool) ([]fleet.DefinitionView, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.RuleType, Contents: true})

@@ -56,12 +56,13 @@ func (m *Monitor) forEachQueryStanding(ctx context.Context, v View, take func(*S
 	if err != nil {
 		return err
 	}
-	hasRules := hasHardeningScans || hasDefinitions(v, definition.RuleType) || hasDefinitions(v, fleet.AdvisoriesType)
+	usesHardening := hasHardeningScans || hasDefinitions(v, fleet.HardeningGroupType)
+	hasRules := usesHardening || hasDefinitions(v, definition.RuleType) || hasDefinitions(v, fleet.AdvisoriesType)
 	if !hasRules {
 		return nil
 	}
 
-	rules, err := allRules(ctx, m.API, currentState, hasHardeningScans)
+	rules, err := allRules(ctx, m.API, currentState, usesHardening)
 	if err != nil {
 		return err
 	}

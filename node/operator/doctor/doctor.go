@@ -68,7 +68,7 @@ func Examine(ctx context.Context, o Options) []Finding {
 	e.checkDataDir()
 	e.checkDataFiles(ctx)
 	e.checkPort()
-	e.checkSystem()
+	e.checkSystem(ctx)
 	e.checkRemotes(ctx) // after port, which opens the listener that remote hosts connect back to
 	return e.found
 }

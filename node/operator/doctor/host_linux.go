@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet/node/system/selinux"
 	"fleet/node/system/sysfile"
 )
 
@@ -49,21 +49,12 @@ func (e *examination) checkClock() {
 	}
 }
 
-func platformFindings(Options) []Finding {
-	var found []Finding
-	if selinux.Enforcing() {
-		found = append(found, Finding{Check: "selinux", State: OK,
-			Text: "enforcing; the installed binary needs the correct SELinux context: restorecon /usr/bin/fleet"})
-		if os.Geteuid() == 0 && !selinux.HasModule() {
-			found[0].Text += "; the policy module for sessions is not installed: fleet join and fleet agent --service install it"
-		}
-	}
-
+func (e *examination) checkPolicies(ctx context.Context) {
+	e.checkSELinux()
+	e.checkFapolicyd(ctx)
 	if active := firewalls(); len(active) > 0 {
-		text := strings.Join(active, ", ") + " is active on this host; it must allow TCP and UDP on fleet's port"
-		found = append(found, Finding{Check: "firewall", State: OK, Text: text})
+		e.add("firewall", OK, strings.Join(active, ", ")+" is active on this host; it must allow TCP and UDP on fleet's port", "")
 	}
-	return found
 }
 
 // firewalls returns the firewalls that appear to be active, based on their files.

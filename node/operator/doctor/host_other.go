@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"context"
 	"fmt"
 	"runtime"
 )
@@ -14,7 +15,7 @@ func (e *examination) checkClock() {
 	e.add("clock", Skipped, "clock synchronization is not checked on "+runtime.GOOS, "")
 }
 
-func platformFindings(Options) []Finding { return nil }
+func (e *examination) checkPolicies(context.Context) {}
 
 // firewallRule returns instructions for opening a port.
 func firewallRule(port string) string {

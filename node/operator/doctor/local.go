@@ -4,6 +4,7 @@ package doctor
 // Each check reports its findings with add, whose last argument is the remedy, or "" if there is none.
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -134,11 +135,11 @@ func accept(l net.Listener) {
 }
 
 // checkSystem checks operating system settings that can affect fleet.
-func (e *examination) checkSystem() {
+func (e *examination) checkSystem(ctx context.Context) {
 	e.checkClock()
 	e.checkProxy()
 	e.checkContainment()
-	e.found = append(e.found, platformFindings(e.Options)...)
+	e.checkPolicies(ctx)
 }
 
 // checkContainment reports how the agent contains command processes.

@@ -40,7 +40,7 @@ func (h *host) withAdvice(err error) error {
 		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("add --ask-sudo%s", h.agentHint())
 	case errors.Is(err, openssh.ErrSudo):
 		return fleet.Errorf(fleet.Denied, "%w", err).
-			WithHint("sudoers must let the account run /bin/sh, and must not set requiretty for it; or log in as root%s", h.agentHint())
+			WithHint(`sudoers must let the account run /bin/sh, and a hardened host may need "Defaults:USER !requiretty, !noexec"; or log in as root%s`, h.agentHint())
 	case errors.Is(err, openssh.ErrPasswordWrong) && h.SudoPassword == "":
 		return fleet.Errorf(fleet.Denied, "%w", err).WithHint("it does not take the ssh password, so add --ask-sudo")
 	case errors.Is(err, openssh.ErrPasswordWrong):

@@ -57,15 +57,17 @@ type statuses map[string]definitions.Status
 
 // forms has no entry for a type whose files are stored as they are.
 var forms = map[string]form{
-	fleet.RoleType:            {check: checkRole, export: exportRole}, // pinRoles converts them together
-	fleet.FreezeType:          {check: checkFreeze, convert: convertFreeze, export: exportFreeze, text: freezeFile},
-	fleet.RecordingPolicyType: plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
-	fleet.SnapshotType:        plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
-	fleet.SnapshotLabelType:   plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
-	fleet.SnapshotDefaultType: plainForm(folder.ParseSnapshotDefault, folder.FormatSnapshotDefault),
-	fleet.BundleSignerType:    plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
-	fleet.RiskAcceptanceType:  plainForm(folder.ParseAcceptedRisk, folder.FormatAcceptedRisk),
-	fleet.ProviderType:        {check: checkProvider, convert: convertProvider, export: exportProvider, text: providerText},
+	fleet.RoleType:               {check: checkRole, export: exportRole}, // pinRoles converts them together
+	fleet.FreezeType:             {check: checkFreeze, convert: convertFreeze, export: exportFreeze, text: freezeFile},
+	fleet.RecordingPolicyType:    plainForm(folder.ParseRecordingPolicy, folder.FormatRecordingPolicy),
+	fleet.SnapshotType:           plainForm(folder.ParseSnapshot, folder.FormatSnapshot),
+	fleet.SnapshotLabelType:      plainForm(folder.ParseSnapshotLabel, folder.FormatSnapshotLabel),
+	fleet.SnapshotDefaultType:    plainForm(folder.ParseSnapshotDefault, folder.FormatSnapshotDefault),
+	fleet.BundleSignerType:       plainForm(folder.ParseBundleSigner, folder.FormatBundleSigner),
+	fleet.RiskAcceptanceType:     plainForm(folder.ParseAcceptedRisk, folder.FormatAcceptedRisk),
+	fleet.HardeningGroupType:     plainForm(folder.ParseHardeningGroup, folder.FormatHardeningGroup),
+	fleet.HardeningExceptionType: plainForm(folder.ParseHardeningException, folder.FormatHardeningException),
+	fleet.ProviderType:           {check: checkProvider, convert: convertProvider, export: exportProvider, text: providerText},
 	fleet.RunbookType: {
 		convert:  convertRunbook,
 		export:   exportRunbook,

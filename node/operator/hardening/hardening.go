@@ -1,13 +1,15 @@
 // Package hardening stores SCAP content, scans hosts with it, and reads the results.
 //
 // SCAP is a standard format for security checklists. A file of it is called content, and offers
-// profiles, each of which selects a set of rules. The voters store the files for the hosts to fetch.
+// profiles, each of which selects a set of rules. A tailoring file adds a site's own profiles. The
+// voters store both kinds of files for the hosts to fetch.
 package hardening
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -27,6 +29,8 @@ import (
 type Content struct {
 	Name string `json:"Name"`
 	scap.Content
+
+	isTailoring bool // known only for a local file
 }
 
 // Contents lists the stored files.
@@ -42,7 +46,7 @@ func Contents(ctx context.Context, api *client.Client) ([]Content, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", stored[i].Name, err)
 		}
-		all = append(all, Content{stored[i].Name, *c})
+		all = append(all, Content{Name: stored[i].Name, Content: *c})
 	}
 	return all, nil
 }
@@ -61,14 +65,27 @@ func findContent(ctx context.Context, api *client.Client, name string) (*Content
 	return nil, nil
 }
 
-// ReadContent describes a local file.
+// ReadContent describes a local file, which is content or a tailoring file.
 func ReadContent(path string) (*Content, error) {
-	c := &Content{Name: filepath.Base(path)}
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	ids, err := scap.Profiles(f)
+	isTailoring := scap.IsTailoring(f)
+	if err := f.Close(); err != nil {
+		return nil, err
+	}
+	return readFile(path, isTailoring)
+}
+
+// readFile describes a local file of a known kind.
+func readFile(path string, isTailoring bool) (*Content, error) {
+	c := &Content{Name: filepath.Base(path), isTailoring: isTailoring}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	ids, err := c.readProfiles(f)
 	closeErr := f.Close()
 	if err := cmp.Or(err, closeErr, scap.CheckName(c.Name)); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -78,6 +95,17 @@ func ReadContent(path string) (*Content, error) {
 	c.SHA256 = file.SHA256
 	c.Profiles = operator.Map(ids, scap.ShortID)
 	return c, err // c lacks its digest after an error
+}
+
+func (c *Content) readProfiles(r io.Reader) ([]string, error) {
+	if !c.isTailoring {
+		return scap.Profiles(r)
+	}
+	tailoring, err := scap.ParseTailoring(r)
+	if err != nil {
+		return nil, err
+	}
+	return tailoring.Profiles, nil
 }
 
 // Put stores the local file that c describes.

@@ -25,69 +25,119 @@ import (
 
 // Scan is a request to scan hosts, or to remove their results.
 type Scan struct {
-	Content, Profile      string // Content is a stored name or a local file
-	MemoryMiB, MaxAgeDays int    // 0 is the document's default
+	Content, Tailoring    string // each is a stored name or a local file; Tailoring is optional
+	Profile               string
+	MemoryMiB, MaxAgeDays int // 0 is the document's default
 	Timeout               time.Duration
 	Concurrency           string
 	Remove                bool
 
 	// Prepare sets these.
-	Notes  []string // warnings from storing a local file
-	sha256 string   // of the content
+	Notes                   []string // warnings from storing a local file
+	sha256, tailoringSHA256 string
 }
 
-// Prepare checks the content and profile, and stores a local file that the fleet does not have.
-// It replaces s.Content and s.Profile with the names that hosts are sent.
+// ForGroup returns the scan that a group requires, with the limits of s. It needs no Prepare.
+func (s *Scan) ForGroup(g *Group) *Scan {
+	scan := *s
+	scan.Content, scan.Tailoring, scan.Profile = g.Content, g.Tailoring, g.Profile
+	return &scan
+}
+
+// Prepare checks the files and the profile, and stores the local files that the fleet does not have.
+// It replaces s.Content, s.Tailoring and s.Profile with the names that hosts are sent. With a tailoring
+// file that has one profile, s.Profile may be empty.
 func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfer) error {
-	name := filepath.Base(s.Content)
-	stored, err := findContent(ctx, api, name)
+	const isTailoring = true
+	content, err := findInput(ctx, api, s.Content, !isTailoring)
 	if err != nil {
 		return err
 	}
+	inputs := []*input{content}
 
-	// A bare name refers to stored content, unless a local file has that name.
-	_, statErr := os.Stat(s.Content)
-	hasDirectory := s.Content != name
-	local := statErr == nil || hasDirectory
-	content := stored
-	if local {
-		content, err = ReadContent(s.Content)
+	if s.Tailoring == "" {
+		s.Profile, err = scap.FindProfile(content.Profiles, s.Profile)
+	} else {
+		var tailoring *input
+		if tailoring, err = findInput(ctx, api, s.Tailoring, isTailoring); err != nil {
+			return err
+		}
+		inputs = append(inputs, tailoring)
+		s.Tailoring, s.tailoringSHA256 = tailoring.Name, tailoring.SHA256
+		s.Profile, err = scap.FindTailoredProfile(tailoring.Profiles, s.Profile)
+	}
+	if err != nil {
+		return err
+	}
+	s.Content, s.sha256 = content.Name, content.SHA256
+
+	for _, file := range inputs {
+		notes, err := file.store(ctx, api, t)
+		s.Notes = append(s.Notes, notes...)
 		if err != nil {
 			return err
 		}
-	} else if stored == nil {
-		return fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).
-			WithHint("list the stored content with: fleet hardening content ls")
 	}
+	return nil
+}
 
-	s.Profile, err = scap.FindProfile(content.Profiles, s.Profile)
+// input is a file that a scan needs.
+type input struct {
+	*Content
+	path     string // empty unless it is a local file
+	isStored bool
+}
+
+// findInput looks up a path or the name of a stored file. A local file takes precedence.
+func findInput(ctx context.Context, api *client.Client, pathOrName string, isTailoring bool) (*input, error) {
+	name := filepath.Base(pathOrName)
+	stored, err := findContent(ctx, api, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	// Do not replace stored content as a side effect, because scheduled scans use it too.
+	_, statErr := os.Stat(pathOrName)
+	hasDirectory := pathOrName != name
+	if local := statErr == nil || hasDirectory; !local {
+		if stored == nil {
+			return nil, fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", pathOrName).
+				WithHint("list the stored content with: fleet hardening content ls")
+		}
+		return &input{Content: stored, isStored: true}, nil
+	}
+
+	content, err := readFile(pathOrName, isTailoring)
+	if err != nil {
+		return nil, err
+	}
+
+	// Do not replace a stored file as a side effect, because scheduled scans use it too.
 	if stored != nil && stored.SHA256 != content.SHA256 {
-		return fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", content.Name).
-			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", s.Content)
+		return nil, fleet.Errorf(fleet.Conflict, "the fleet has other content with the name %s", name).
+			WithHint("replace it for all scans with: fleet hardening content put %s; or rename the file", pathOrName)
 	}
+	return &input{Content: content, path: pathOrName, isStored: stored != nil}, nil
+}
 
-	// Upload the file if it is new, or if the fleet has its definition but has lost the file itself.
-	lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType) //nolint:errcheck // hosts report a lost file too
-	restoresLostFile := local && lost[content.Name]
-	if stored == nil || restoresLostFile {
-		_, s.Notes, err = content.Put(ctx, api, s.Content, t)
+// store uploads a local file if it is new, or if the fleet has its definition but has lost the file itself.
+func (f *input) store(ctx context.Context, api *client.Client, t stores.Transfer) (notes []string, err error) {
+	if f.path == "" {
+		return nil, nil
 	}
-	s.Content, s.sha256 = content.Name, content.SHA256
-	return err
+	lost, _ := stores.Lost(ctx, api, fleet.HardeningContentType) //nolint:errcheck // hosts report a lost file too
+	if !f.isStored || lost[f.Name] {
+		_, notes, err = f.Put(ctx, api, f.path, t)
+	}
+	return notes, err
 }
 
 func (s *Scan) parameters() map[string][]string {
 	parameters := map[string][]string{"profile": {s.Profile}}
-	if s.Content != "" {
-		parameters["content"] = []string{s.Content}
-	}
-	if s.sha256 != "" {
-		parameters["sha256"] = []string{s.sha256}
+	files := map[string]string{"content": s.Content, "sha256": s.sha256, "tailoring": s.Tailoring, "tailoringSHA256": s.tailoringSHA256}
+	for name, value := range files {
+		if value != "" {
+			parameters[name] = []string{value}
+		}
 	}
 	if s.Remove {
 		parameters["operation"] = []string{"Remove"}
@@ -166,12 +216,12 @@ func (s *Scan) awaitIndexed(ctx context.Context, api *client.Client, command fle
 	ids := operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	deadline := time.Now().Add(indexTime)
 	for {
-		results, err = Summaries(ctx, api, s.Profile, ids)
+		a, err := Assess(ctx, api, Selection{Profile: s.Profile, Hosts: ids})
 		if err != nil {
 			return nil, nil, err
 		}
 
-		late = nil
+		results, late = a.Scans, nil
 		for _, r := range results {
 			if succeeded[r.InstanceId] && !s.isIndexed(r, command) {
 				late = append(late, r.Name)
@@ -187,7 +237,7 @@ func (s *Scan) awaitIndexed(ctx context.Context, api *client.Client, command fle
 // isIndexed reports whether a host's summary shows the effect of the scan's command.
 func (s *Scan) isIndexed(summary Summary, command fleet.CommandID) bool {
 	if s.Remove {
-		return summary.Profile == "" // the summary of a host without scans
+		return !summary.isScan
 	}
 	return summary.command == command
 }

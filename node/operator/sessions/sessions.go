@@ -44,6 +44,10 @@ type Options struct {
 	// NewSession. The host may then skip SSH's handshake and encryption inside TLS.
 	OneProgram bool
 
+	// OtherClient says that another SSH client uses the connection, after Session.KeepHostKey. The
+	// host then also offers an ECDSA key, for a client whose policy omits Ed25519.
+	OtherClient bool
+
 	Dial    transport.DialFunc
 	Now     func() time.Time
 	Waiting func(host string, limit time.Duration) // called once if the session is slow to start
@@ -65,7 +69,8 @@ type Session struct {
 	// and with false when it resumes.
 	Silent func(bool)
 
-	framed bool // see Options.OneProgram
+	framed   bool          // see Options.OneProgram
+	ecdsaKey ssh.PublicKey // see Options.OtherClient; nil if the host offers none
 }
 
 // Open opens a session on a host, given by its name, its ID or NAME.FLEET.
@@ -159,5 +164,6 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 		Account:    user,
 		Trust:      api.Trust(),
 		Framed:     o.OneProgram,
+		ECDSA:      o.OtherClient,
 	}, nil
 }

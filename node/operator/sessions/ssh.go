@@ -115,11 +115,18 @@ func (c *watchedConn) reportSilence(ctx context.Context, report func(silent bool
 	}
 }
 
-// KeepHostKey adds the host's key to a known_hosts file, unless it is there already.
-// The line is appended in one write, because many clients may run at once.
+// KeepHostKey adds the host's keys to a known_hosts file, unless they are there already.
 func (s *Session) KeepHostKey(file, host string) error {
+	if err := addKnownHost(file, host, s.HostKey); err != nil || s.ecdsaKey == nil {
+		return err
+	}
+	return addKnownHost(file, host, s.ecdsaKey)
+}
+
+// addKnownHost appends its line in one write, because many clients may run at once.
+func addKnownHost(file, host string, key ssh.PublicKey) error {
 	// The line covers the host on any port: "web1,[web1]:* ssh-ed25519 AAAA...\n".
-	line := fmt.Sprintf("%[1]s,[%[1]s]:* %[2]s", strings.ToLower(host), ssh.MarshalAuthorizedKey(s.HostKey))
+	line := fmt.Sprintf("%[1]s,[%[1]s]:* %[2]s", strings.ToLower(host), ssh.MarshalAuthorizedKey(key))
 	old, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -62,12 +62,16 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 		_ = conn.Close() // already returning an error
 		return nil, err
 	}
-	hostKey, err := ssh.ParsePublicKey(welcome.HostKey)
+	s := &Session{ID: id, Host: node.Name, User: user, Conn: conn, framed: welcome.Framed && o.OneProgram}
+	s.HostKey, err = ssh.ParsePublicKey(welcome.HostKey)
+	if err == nil && len(welcome.ECDSAKey) > 0 {
+		s.ecdsaKey, err = ssh.ParsePublicKey(welcome.ECDSAKey)
+	}
 	if err != nil {
 		_ = conn.Close() // already returning an error
 		return nil, fmt.Errorf("invalid SSH host key: %w", err)
 	}
-	return &Session{ID: id, Host: node.Name, User: user, Conn: conn, HostKey: hostKey, framed: welcome.Framed && o.OneProgram}, nil
+	return s, nil
 }
 
 // sendAndConnect connects to the host while the quorum commits the session's command, so that the

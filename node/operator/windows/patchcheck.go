@@ -135,7 +135,7 @@ func (r *resolver) noteUnmatched(ctx context.Context, t *fleet.WindowTask, only 
 		if !plainPackage.MatchString(name) || definition.NamesAdvisory(name) {
 			continue
 		}
-		sql := "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " LIMIT 1"
+		sql := "SELECT 1 FROM application WHERE Name = " + query.Literal(name) + " AND Manager IS NOT 'snap' LIMIT 1"
 		a, err := query.Ask(ctx, r.api, fleet.QueryInventoryRequest{Query: sql})
 		if err == nil && len(a.Rows) == 0 { // ignore query errors: the run itself reports an unmatched package
 			r.notef("warning: no host has a package %s; task %s fails if nothing matches it", name, t.Name)

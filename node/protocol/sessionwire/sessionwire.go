@@ -37,6 +37,10 @@ type Hello struct {
 	Key       fleet.PublicKey `msgpack:"k"`
 	Signature []byte          `msgpack:"s"`           // Key's signature over the TLS channel binding
 	Framed    bool            `msgpack:"f,omitempty"` // offers the framed protocol of package sshframes
+
+	// ECDSA asks for a second SSH host key, because the FIPS crypto policy omits Ed25519. A host must
+	// not offer it otherwise: released clients would prefer it, but accept only Welcome.HostKey.
+	ECDSA bool `msgpack:"e,omitempty"`
 }
 
 // Welcome is the host's only frame before the session.
@@ -44,6 +48,8 @@ type Welcome struct {
 	Ticket  []byte `msgpack:"t"`           // ticket.Signed: the quorum's order for this session
 	HostKey []byte `msgpack:"h"`           // the SSH host key, in SSH wire format
 	Framed  bool   `msgpack:"f,omitempty"` // the framed protocol follows instead of SSH
+
+	ECDSAKey []byte `msgpack:"e,omitempty"` // like HostKey; only if Hello.ECDSA asks for it
 }
 
 // Binding returns the TLS channel binding, which ties a hello to one connection.
@@ -64,6 +70,7 @@ type Handshake struct {
 	Account    string       // empty is root
 	Trust      *identity.Trust
 	Framed     bool // offer the framed protocol, which hosts before 0.4.0 ignore
+	ECDSA      bool // ask for an ECDSA host key too, which hosts before 0.6.0 ignore
 
 	Targets [32]byte // the ticket.Root of a command on several hosts; zero if Node is the only one
 }
@@ -74,7 +81,7 @@ func (v *Handshake) SendHello(conn *transport.Conn) error {
 	if err != nil {
 		return err
 	}
-	h := Hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound), Framed: v.Framed}
+	h := Hello{Key: v.Key.Public(), Signature: v.Key.Sign(identity.UseSession, bound), Framed: v.Framed, ECDSA: v.ECDSA}
 	return wire.WriteFrame(conn, wire.MustMarshal(h))
 }
 

@@ -205,6 +205,7 @@ var All = map[string]Descriptor{
 	"fleet:describePackages": {RootOnly: true},
 	"fleet:createSnapshot":   {RootOnly: true},
 	"fleet:hardeningScan":    {RootOnly: true},
+	"fleet:hardeningScanV2":  {RootOnly: true},
 	"fleet:defaults":         {Windows: NeverRun, MacOS: NeverRun},
 	"fleet:session":          {Change: "sessions", Windows: Tested, MacOS: NeverRun},
 	"fleet:webhook":          {Secret: "integration", Windows: NeverRun, MacOS: NeverRun},

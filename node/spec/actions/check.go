@@ -52,6 +52,7 @@ var CheckRules = map[string]CheckRule{
 	"fleet:defaults":         ChangesNothing,
 	"fleet:describePackages": ChangesNothing,
 	"fleet:hardeningScan":    ChangesNothing,
+	"fleet:hardeningScanV2":  ChangesNothing,
 
 	// These perform an operation. They have no desired state to compare the host with.
 	"aws:applications":      CannotCheck,

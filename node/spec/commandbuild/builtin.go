@@ -37,10 +37,7 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "fleet does not include the document %q", name).WithHint("%s", equivalent)
 	}
 	if !ok {
-		// A run can store the hint, so it must stay as it is in release 0.5.0.
-		names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return name == document.DrainAndReboot })
-		return nil, fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
-			WithHint("built-in documents: %s", strings.Join(names, ", "))
+		return nil, errNoBuiltInDocument(asked)
 	}
 
 	n, err := strconv.ParseUint(version, 10, 32)
@@ -52,6 +49,33 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 	}
 	v.SetBytes(content)
 	return v, err
+}
+
+// A run can store this error, so it must stay as it is in release 0.5.0.
+func errNoBuiltInDocument(asked string) error {
+	names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return name == document.DrainAndReboot })
+	return fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
+		WithHint("built-in documents: %s", strings.Join(names, ", "))
+}
+
+// WithReleasedDocuments returns a task as voters of release 0.5.0 bind it, or the error that they get.
+// They lack one built-in document, and the second version of another.
+func WithReleasedDocuments(t *fleet.WindowTask) (*fleet.WindowTask, error) {
+	if t.Script != "" || t.Patch != "" {
+		return t, nil
+	}
+
+	asked := document.NameOf(t.Document)
+	name, selector := fleet.CutSelector(asked)
+	switch {
+	case name == document.DrainAndReboot, name == document.HardeningScan && selector == "2":
+		return nil, window.InField("Document", errNoBuiltInDocument(asked))
+	case name == document.HardeningScan && selector == "":
+		pinned := *t
+		pinned.Document = name + ":1"
+		return &pinned, nil
+	}
+	return t, nil
 }
 
 // withBuiltInVersion turns a built-in document's NAME into NAME:VERSION, choosing the oldest

@@ -141,6 +141,18 @@ var Types = []Type{
 		Level: 6, Max: scap.MaxContents, HasFiles: true,
 	},
 	{
+		Name: fleet.HardeningGroupType, Noun: "hardening group", Command: "hardening group",
+		Check: newTypeCheck(scap.ParseGroup, scap.CheckName),
+		Level: 8, Max: scap.MaxGroups,
+		Kind: "hardening-group", Dir: "hardening-groups", Stage: 2,
+	},
+	{
+		Name: fleet.HardeningExceptionType, Noun: "hardening exception", Command: "hardening exception",
+		Check: newTypeCheck(scap.ParseException, scap.CheckName),
+		Level: 8, Max: scap.MaxExceptions,
+		Kind: "hardening-exception", Dir: "hardening-exceptions", Stage: 2,
+	},
+	{
 		Name: fleet.PackageType, Noun: "package", Command: "package",
 		Check: newTypeCheck(distributor.Parse, CheckPackageName),
 		Level: 6, Max: distributor.MaxPackages, Labels: AnyLabels, HasFiles: true,

@@ -24,10 +24,16 @@ func ParseAcceptedRisk(content []byte) ([]byte, error) {
 		{"Name", ignored},
 	}.read)
 
-	if day, err := time.Parse(time.DateOnly, a.Until); err == nil {
-		a.Until = day.AddDate(0, 0, 1).Format(time.RFC3339) // the day is included
-	}
+	a.Until = throughDay(a.Until)
 	return advisory.Encode(&a), err
+}
+
+// throughDay converts a date to the time at which that day ends. It returns any other text unchanged.
+func throughDay(until string) string {
+	if day, err := time.Parse(time.DateOnly, until); err == nil {
+		return day.AddDate(0, 0, 1).Format(time.RFC3339)
+	}
+	return until
 }
 
 // FormatAcceptedRisk returns the stored form of an accepted risk as a file.

@@ -26,6 +26,11 @@ type ScapSummary struct {
 	ResultFile         string    `help:"OpenSCAP's XML results on the host"`
 	ResultSHA256       string    `help:"checksum of that file"`
 	ExecutionId        string    `help:"command ID"`
+	Tailoring          string    `help:"name of the stored tailoring file, if any" trailing:"true"`
+	TailoringSHA256    string    `help:"checksum of the tailoring file" trailing:"true"`
+	ARFFile            string    `help:"OpenSCAP's ARF report on the host, with what each check found" trailing:"true"`
+	ARFSHA256          string    `help:"checksum of that report" trailing:"true"`
+	LaterFailure       string    `help:"why a later scan failed, and left these results in place" trailing:"true"`
 }
 
 // ScapResult is a row of the inventory type Fleet:ScapResult.
@@ -35,4 +40,5 @@ type ScapResult struct {
 	Result   string `help:"pass, fail, manual, notapplicable, informational, error or unknown"`
 	Severity string `help:"high, medium, low, info or unknown"`
 	Title    string `help:"what the rule requires"`
+	Detail   string `help:"why the rule failed" trailing:"true"`
 }

@@ -83,7 +83,7 @@ type Application struct {
 	Summary         string    `help:"one-line description"`
 	FullVersion     string    `help:"epoch:version-release, as the package manager writes and compares it"`
 	Source          string    `help:"source package that it was built from"`
-	Manager         string    `help:"dpkg, rpm or apk; windows; app or pkg on macOS"`
+	Manager         string    `help:"dpkg, rpm, apk or snap; windows; app or pkg on macOS"`
 	SourceVersion   string    `help:"version of the source package" trailing:"true"`
 	BuiltUsing      string    `help:"for a signed kernel or boot loader, the source of its code" trailing:"true"`
 	Module          string    `help:"module stream: nodejs:20" trailing:"true"`

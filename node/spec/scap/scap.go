@@ -1,8 +1,10 @@
-// Package scap reads SCAP content and OpenSCAP's results, and validates the definitions of stored content.
+// Package scap reads SCAP content and OpenSCAP's results, and validates the definitions of stored
+// content, of groups and of exceptions.
 package scap
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
@@ -19,13 +21,14 @@ import (
 
 // Limits.
 const (
-	MaxContents = 50        // stored files in a fleet
-	MaxFile     = 256 << 20 // bytes of content or results
-	MaxRules    = 2000      // selected by one profile
-	maxProfiles = 200
+	MaxContents  = 50        // stored files in a fleet
+	MaxFile      = 256 << 20 // bytes of content or results
+	MaxTailoring = 4 << 20   // bytes
+	MaxRules     = 2000      // selected by one profile
+	maxProfiles  = 200
 )
 
-// Content is the definition of a stored source data stream.
+// Content is the definition of a stored file: a source data stream or a tailoring file.
 type Content struct {
 	fleet.FileSet `json:",inline"`
 
@@ -67,7 +70,18 @@ var idPrefix = lazyregexp.New(`^xccdf_[^_]+_(profile|rule)_`)
 func ShortID(id string) string { return idPrefix.ReplaceAllString(id, "") }
 
 // FindProfile returns the item of ids that has the same ShortID as name.
-func FindProfile(ids []string, name string) (string, error) {
+func FindProfile(ids []string, name string) (string, error) { return findProfile("content", ids, name) }
+
+// FindTailoredProfile is like FindProfile for the profiles of a tailoring file. If name is empty, it
+// returns the only one. oscap itself would ignore the file if a profile of the content were named.
+func FindTailoredProfile(ids []string, name string) (string, error) {
+	if name == "" && len(ids) == 1 {
+		return ids[0], nil
+	}
+	return findProfile("tailoring file", ids, name)
+}
+
+func findProfile(file string, ids []string, name string) (string, error) {
 	var names []string
 	for _, id := range ids {
 		names = append(names, ShortID(id))
@@ -75,7 +89,7 @@ func FindProfile(ids []string, name string) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fleet.Errorf(fleet.NotFound, "the content has no profile %.120q; it has %s", name, strings.Join(names, ", "))
+	return "", fleet.Errorf(fleet.NotFound, "the %s has no profile %.120q; it has %s", file, name, strings.Join(names, ", "))
 }
 
 // walk calls visit for each element that visit has not consumed.
@@ -92,6 +106,16 @@ func walk(r io.Reader, visit func(*xml.Decoder, *xml.StartElement) error) error 
 			return err
 		}
 	}
+}
+
+// attribute returns the value of an element's attribute, or "".
+func attribute(e *xml.StartElement, name string) string {
+	for _, a := range e.Attr {
+		if a.Name.Local == name {
+			return a.Value
+		}
+	}
+	return ""
 }
 
 // Profiles returns the full IDs of the profiles in a source data stream.
@@ -165,9 +189,7 @@ func (p *resultsParser) visit(in *xml.Decoder, e *xml.StartElement) error {
 	case "TestResult":
 		p.sawTestResult = true
 		p.results = nil // the content can include the results of earlier scans
-		if i := slices.IndexFunc(e.Attr, func(a xml.Attr) bool { return a.Name.Local == "version" }); i >= 0 {
-			p.version = e.Attr[i].Value
-		}
+		p.version = cmp.Or(attribute(e, "version"), p.version)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet/node/lib/wire"
+	"fleet/node/system/fapolicyd"
 	"fleet/node/system/process"
 )
 
@@ -147,6 +148,9 @@ func (c *children) start(call net.Conn, cmd *Command, stdio []*os.File) (err err
 		Files: []uintptr{stdio[0].Fd(), stdio[1].Fd(), stdio[2].Fd()},
 		Sys:   &syscall.SysProcAttr{Setsid: true, Setctty: cmd.Terminal},
 	})
+	if errors.Is(err, unix.EPERM) && (fapolicyd.Host{}).Installed() {
+		return fmt.Errorf("start %s: %w; fapolicyd may have blocked it: run fleet doctor on the host", cmd.Path, err)
+	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", cmd.Path, err)
 	}

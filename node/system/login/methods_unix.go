@@ -36,9 +36,6 @@ var errUnavailable = errors.New("login method not available")
 // The warning says what it leaves out.
 type method func(c Config, spec *process.Spec) (warning string, err error)
 
-// sshdContext is the SELinux context in which policies expect PAM to open a remote session.
-const sshdContext = "system_u:system_r:sshd_t:s0-s0:c0.c1023"
-
 // agentContext is the empty SELinux context, with which a session keeps the agent's own.
 const agentContext = ""
 
@@ -50,7 +47,7 @@ func methods() (all []method) {
 
 	contexts := []string{agentContext}
 	if selinux.Enabled() {
-		contexts = []string{sshdContext, agentContext}
+		contexts = append(selinux.LoginContexts(), agentContext)
 	}
 	for _, context := range contexts {
 		all = append(all, withLibpam("/usr/libexec/platform-python", context), withLibpam("/usr/bin/python3", context))

@@ -23,10 +23,11 @@ const (
 )
 
 // becomeRoot replaces the user's shell with a root shell. sudo's prompt is a status line too.
-// Because of exec, no shell remains that could read the password as a command if sudo fails.
+// Because of exec, no shell remains that could read the password as a command if sudo fails. With
+// sudo's setting noexec, the root shell starts but can run nothing, so it first tries that.
 const becomeRoot = `{
 	exec 2>&1
-	shell='echo "fleet-status:" root; exec /bin/sh'
+	shell='/bin/sh -c : || exit; echo "fleet-status:" root; exec /bin/sh'
 	[ "$(id -u)" = 0 ] && exec /bin/sh -c "$shell"
 	exec sudo -S -p 'fleet-status: password
 ' /bin/sh -c "$shell"

@@ -13,6 +13,7 @@ import (
 	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/fapolicyd"
 	"fleet/node/system/pkgtool"
 )
 
@@ -198,7 +199,18 @@ func (a *apt) Install(ctx context.Context, req InstallRequest) error {
 		err = a.runInstall(ctx, req, a.InOrder().Once)
 	}
 	a.rememberKill(err)
-	return err
+	return cmp.Or(err, a.reloadFapolicyd(ctx))
+}
+
+// reloadFapolicyd makes fapolicyd trust the files that were just installed. rpm has a plugin for
+// that, but apt has none, so an update of the C library would leave only root able to run programs.
+func (a *apt) reloadFapolicyd(ctx context.Context) error {
+	run := func(ctx context.Context, args ...string) ([]byte, error) { return nil, a.Once(ctx, args...) }
+	daemon := fapolicyd.Host{Root: strings.TrimSuffix(a.Root, "/"), Run: run}
+	if !daemon.Running() {
+		return nil
+	}
+	return daemon.Reload(context.WithoutCancel(ctx))
 }
 
 // RepairDatabase tries three repairs, the least invasive first: configuring unpacked packages,

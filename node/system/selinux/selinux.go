@@ -43,6 +43,32 @@ func Enforcing() bool {
 	return bytes.HasPrefix(mode, []byte("1"))
 }
 
+// LoginContexts returns the contexts in which the loaded policy may expect PAM to open a remote
+// session, the most likely first. A module that an earlier release installed allows only the last.
+func LoginContexts() []string { return loginContexts(isValid) }
+
+func loginContexts(isValid func(context string) bool) []string {
+	const (
+		session = "system_u:system_r:sshd_session_t:s0-s0:c0.c1023"
+		daemon  = "system_u:system_r:sshd_t:s0-s0:c0.c1023"
+	)
+	if isValid(session) {
+		return []string{session, daemon}
+	}
+	return []string{daemon}
+}
+
+// isValid asks the kernel whether the loaded policy has a context, as security_check_context(3) does.
+func isValid(context string) bool {
+	f, err := os.OpenFile("/sys/fs/selinux/context", os.O_RDWR, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // the write has the answer
+	_, err = f.WriteString(context + "\x00")
+	return err == nil
+}
+
 // HasModule reports whether Module is installed. It requires root.
 func HasModule() bool {
 	for _, store := range []string{"/var/lib/selinux", "/etc/selinux"} {

@@ -1,6 +1,7 @@
 package selinux
 
 import (
+	"strings"
 	"testing"
 	"testing/fstest"
 )
@@ -60,4 +61,21 @@ func FuzzMayConfine(f *testing.F) {
 			t.Error("a later line overrides the account's own")
 		}
 	})
+}
+
+// Sessions start in sshd_session_t where the policy has it, and the module allows each context.
+func TestLoginContexts(t *testing.T) {
+	for hasSessionType, want := range map[bool]string{false: "sshd_t", true: "sshd_session_t sshd_t"} {
+		var types []string
+		for _, context := range loginContexts(func(string) bool { return hasSessionType }) {
+			typ := strings.Split(context, ":")[2]
+			types = append(types, typ)
+			if !strings.Contains(Module, "(typeattributeset fleet_login_type ("+typ+"))") {
+				t.Errorf("the module does not allow %s", typ)
+			}
+		}
+		if got := strings.Join(types, " "); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
 }

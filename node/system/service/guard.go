@@ -60,8 +60,14 @@ func (s *systemd) Output(ctx context.Context, args ...string) ([]byte, error) {
 	return s.run(ctx, args...)
 }
 
-// Relabel restores a file's SELinux context, if SELinux is present.
-func (s *systemd) Relabel(ctx context.Context, path string) error {
+// AllowToRun restores a binary's SELinux context, and updates its digest in fapolicyd. If an
+// administrator has removed fleet's trust file, it stays removed.
+func (s *systemd) AllowToRun(ctx context.Context, path string) error {
+	if s.fapolicyd().HasTrustFile() {
+		if err := s.trustBinaries(ctx); err != nil {
+			return fmt.Errorf("add the binary to fapolicyd: %w", err)
+		}
+	}
 	if !s.exists(restorecon) || !s.exists(selinuxMode) {
 		return nil
 	}

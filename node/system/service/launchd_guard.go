@@ -80,8 +80,8 @@ func (l *launchd) Output(ctx context.Context, args ...string) ([]byte, error) {
 	return l.run(ctx, args...)
 }
 
-// Relabel does nothing, because macOS has no SELinux.
-func (l *launchd) Relabel(context.Context, string) error { return nil }
+// AllowToRun does nothing, because macOS has neither SELinux nor fapolicyd.
+func (l *launchd) AllowToRun(context.Context, string) error { return nil }
 
 // Guard writes and loads the guard's service, replacing any from an earlier upgrade.
 func (l *launchd) Guard(ctx context.Context, args []string) error {

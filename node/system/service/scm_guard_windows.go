@@ -52,7 +52,7 @@ func (scm) Output(ctx context.Context, args ...string) ([]byte, error) {
 }
 
 // Relabel does nothing, because a new file inherits the ACL of its directory.
-func (scm) Relabel(context.Context, string) error { return nil }
+func (scm) AllowToRun(context.Context, string) error { return nil }
 
 // Guard creates and starts the guard's service, replacing any from an earlier upgrade.
 func (s scm) Guard(ctx context.Context, args []string) error {

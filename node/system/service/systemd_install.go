@@ -1,7 +1,7 @@
 package service
 
-// This file installs and removes the agent's binary, its systemd service file and its SELinux module.
-// The service file records whether fleet wrote it and whether fleet copied the binary, so that
+// This file installs and removes the agent's binary, its systemd service file, its SELinux module
+// and its entry in fapolicyd. The service file records whether fleet wrote it and whether fleet copied the binary, so that
 // Uninstall leaves the files of a package or an administrator alone.
 
 import (
@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/system/config"
+	"fleet/node/system/fapolicyd"
 	"fleet/node/system/selinux"
 )
 
@@ -81,6 +82,12 @@ func (s *systemd) Install(ctx context.Context, spec Spec) error {
 			Remedy:  "fix the cause, then " + selinux.ModuleHint,
 		})
 	}
+	if err := s.installTrust(ctx); err != nil && spec.Warn != nil {
+		spec.Warn(fleet.Warning{
+			Message: "fapolicyd may block SFTP, and keep other users than root from running fleet: " + err.Error(),
+			Remedy:  s.fapolicyd().Remedy(),
+		})
+	}
 
 	if _, err := s.ctl(ctx, "daemon-reload"); err != nil {
 		return err
@@ -117,6 +124,28 @@ func (s *systemd) installPolicy(ctx context.Context) error {
 	}
 	_, err := s.run(ctx, s.path(semodule), "-i", file)
 	return errors.Join(err, os.Remove(file))
+}
+
+func (s *systemd) fapolicyd() fapolicyd.Host { return fapolicyd.Host{Root: s.root, Run: s.run} }
+
+// installTrust adds the binary to fapolicyd, if the host has that.
+func (s *systemd) installTrust(ctx context.Context) error {
+	daemon := s.fapolicyd()
+	if !daemon.Installed() {
+		return nil
+	}
+	if err := s.trustBinaries(ctx); err != nil {
+		return err
+	}
+	if daemon.Running() && daemon.IgnoresTrustFiles() && s.packagedUnitPath() == "" {
+		return errors.New("it trusts only the files of packages")
+	}
+	return nil
+}
+
+// trustBinaries lets fapolicyd run the binary, and those of its copies that an upgrade runs.
+func (s *systemd) trustBinaries(ctx context.Context) error {
+	return s.fapolicyd().Trust(ctx, ProgramPath, ProgramPath+PreviousSuffix, ProgramPath+DownloadSuffix)
 }
 
 // Removes lists what Uninstall removes.
@@ -172,6 +201,9 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	}
 	if s.exists(semodule) && s.exists(selinuxMode) {
 		_, _ = s.run(ctx, s.path(semodule), "-r", selinux.ModuleName) // it may not be installed
+	}
+	if err := s.fapolicyd().Distrust(ctx); err != nil {
+		return fmt.Errorf("remove the binary from fapolicyd: %w", err)
 	}
 
 	if slices.Contains(removes, ProgramPath) {

@@ -42,8 +42,8 @@ type UpgradeManager interface {
 	// Output runs a program and returns its stdout.
 	Output(ctx context.Context, args ...string) ([]byte, error)
 
-	// Relabel restores the SELinux context of a newly written file.
-	Relabel(ctx context.Context, path string) error
+	// AllowToRun tells the host's security policies about a newly written binary.
+	AllowToRun(ctx context.Context, path string) error
 
 	// Guard runs a program as a separate service, outside the agent's cgroup, and enables it at
 	// boot until Unguard. It returns when the program reports that it is ready.

@@ -49,7 +49,7 @@ func (k *fakeServiceManager) dir() string                                 { retu
 func (k *fakeServiceManager) Program() string                             { return filepath.Join(k.dir(), "fleet") }
 func (k *fakeServiceManager) running() string                             { return filepath.Join(k.dir(), "running") }
 func (k *fakeServiceManager) CheckMainPID(context.Context, int) error     { return nil }
-func (k *fakeServiceManager) Relabel(context.Context, string) error       { return nil }
+func (k *fakeServiceManager) AllowToRun(context.Context, string) error    { return nil }
 func (k *fakeServiceManager) Unguard(context.Context) error               { return nil }
 func (k *fakeServiceManager) Logs(context.Context, int) ([]string, error) { return nil, nil }
 func (k *fakeServiceManager) Output(_ context.Context, args ...string) ([]byte, error) {

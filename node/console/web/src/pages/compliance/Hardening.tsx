@@ -2,7 +2,7 @@ import type { HardeningSummary } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { useSearch } from "../../ui/forms";
 import { Page, Tabs } from "../../ui/Page";
-import { Empty, Load, Notice } from "../../ui/states";
+import { Empty, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { counts, flag, number } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
@@ -45,9 +45,10 @@ const scanColumns: Column<HardeningSummary>[] = [
   { title: "Profile", class: "wide", cell: (s) => s.Profile },
   { title: "Passed", class: "wide number", cell: (s) => scanned(s, s.Passed) },
   { title: "Failed", class: "number", cell: failedRules },
+  { title: "Accepted", class: "wide number", cell: (s) => scanned(s, s.Accepted) },
   { title: "Manual", class: "wide number", cell: (s) => scanned(s, s.Manual) },
   { title: "Scanned", class: "wide", cell: (s) => <Time at={Date.parse(s.Scanned ?? "") / 1000} /> },
-  { title: "Details", class: "wide wrap", cell: (s) => s.Reason },
+  { title: "Details", class: "wide wrap", cell: (s) => s.Reason ?? (s.LaterFailure && `a later scan failed ${s.LaterFailure}`) },
 ];
 
 function statusCounts(statuses: Record<string, number>): string {
@@ -63,12 +64,13 @@ function Scans() {
     <>
       {box}
       <Load query={query}>
-        {({ Scans, Statuses, Paging }) => (
+        {({ Scans, Statuses, Ungrouped, Paging }) => (
           <>
             <p class="muted">
               {statusCounts(Statuses ?? {})}. To scan hosts against a benchmark such as CIS, use <code>fleet hardening scan</code>
               .
             </p>
+            {Ungrouped > 0 && <p class="muted">Hosts in no hardening group, which are not listed: {number(Ungrouped)}.</p>}
             <Table label="Scans" rows={Scans} columns={scanColumns} paging={Paging} empty={<Empty title="No hosts match" />} />
           </>
         )}
@@ -79,8 +81,8 @@ function Scans() {
 
 /** Names the cells of a row of hardening.rules. */
 function ruleOf(row: string[] | null) {
-  const [id, result = "", severity = "", hosts, profile, title] = row ?? [];
-  return { id, result, severity, hosts, profile, title };
+  const [id, result = "", severity = "", hosts, profile, title, accepted, , detail] = row ?? [];
+  return { id, result, severity, hosts, profile, title, accepted, detail };
 }
 
 const RuleResult = ({ result }: { result: string }) => <Status value={result} tone={result === "fail" ? "bad" : "warn"} />;
@@ -90,6 +92,8 @@ const ruleColumns: Column<string[] | null>[] = [
   { title: "Result", cell: (r) => <RuleResult result={ruleOf(r).result} /> },
   { title: "Severity", class: "wide", cell: (r) => sentence(ruleOf(r).severity) },
   { title: "Hosts", class: "number", cell: (r) => ruleOf(r).hosts },
+  { title: "Accepted", class: "wide number", cell: (r) => ruleOf(r).accepted },
+  { title: "Why", class: "wide wrap", cell: (r) => ruleOf(r).detail },
   { title: "Profile", class: "wide", cell: (r) => ruleOf(r).profile },
   { title: "ID", class: "wide wrap mono", cell: (r) => ruleOf(r).id },
 ];
@@ -107,17 +111,14 @@ function Rules({ profile, host }: { profile: string; host: string }) {
         </p>
       )}
       <Load query={query}>
-        {({ Rows, Paging, More }) => (
-          <>
-            {More && <Notice>The list is truncated. Choose one host to see all its rules.</Notice>}
-            <Table
-              label="Rules"
-              rows={Rows}
-              columns={ruleColumns}
-              paging={Paging}
-              empty={<Empty title="No stored scan has such a rule" />}
-            />
-          </>
+        {({ Rows, Paging }) => (
+          <Table
+            label="Rules"
+            rows={Rows}
+            columns={ruleColumns}
+            paging={Paging}
+            empty={<Empty title="No stored scan has such a rule" />}
+          />
         )}
       </Load>
     </>
