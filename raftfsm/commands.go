@@ -68,6 +68,9 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator, recorded []fl
 	if err := s.checkPatchRun(req, e.Request, op); err != nil {
 		return nil, err
 	}
+	if s.Features() < entry.TrustLevel && entry.NamesOnOffline(e.Request) {
+		return nil, errOnOfflineLevel
+	}
 
 	if !op.Limited() {
 		targets, err = s.Resolve(req.InstanceIds, req.Targets)
@@ -127,6 +130,7 @@ func newCommand(e *entry.SendCommand, req *entry.SendCommandV1, op fleet.Operato
 		ExecutionSeconds: e.ExecutionSeconds,
 		MaxConcurrency:   req.MaxConcurrency,
 		MaxErrors:        req.MaxErrors,
+		OnOffline:        req.OnOffline,
 		PatchRun:         req.PatchRun,
 		Mint:             fleet.Mint{N: 1, NotBefore: stamp},
 		Counts:           make([]uint32, countedStates),

@@ -91,7 +91,7 @@ func requestLevel(row *state.Request) uint32 {
 	_, action, _ := strings.Cut(row.Object, "/") // a signal is stored as "EXECUTION-ID/ACTION"
 
 	switch {
-	case isCommand && entry.NeedsQuotingLevel(row.Request):
+	case isCommand && (entry.NeedsQuotingLevel(row.Request) || entry.NamesOnOffline(row.Request)):
 		return entry.TrustLevel
 	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupFilesLevel(row.Request):
 		return entry.TrustLevel
@@ -140,6 +140,8 @@ func executionLevel(row *state.Execution) uint32 {
 
 func commandLevel(row *fleet.Command) uint32 {
 	switch {
+	case row.OnOffline != fleet.WaitForOffline:
+		return entry.TrustLevel
 	case row.ExtendedTo != 0:
 		return entry.ExtendLevel
 	case row.Personal != nil:

@@ -52,6 +52,9 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 	if len(e.NotAttempted) > 0 && s.Features() < entry.ExtendLevel {
 		return nil, errExtendLevel
 	}
+	if len(e.Offline) > 0 {
+		return s.giveUpOn(c, e.Offline)
+	}
 	if !c.Open() || !s.overdue(c.ReachBy()) {
 		return c, nil
 	}
@@ -105,7 +108,7 @@ func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason st
 	case row.State == fleet.Staged && s.overdue(c.NotAfter):
 		end.Reason = reasonNoTurn
 
-	case row.State.Holds() && s.overdue(finishDeadline(c, row)):
+	case row.State.Holds() && s.overdue(c.FinishBy(row)):
 		// Holds means that the host may be running the command. A cancel may not have arrived in time,
 		// so report a timeout, not Cancelled.
 		end.Reason = missingResultReason(row)

@@ -124,15 +124,6 @@ func groupByShard(indexes []uint32) (groups [][]uint32) {
 	return groups
 }
 
-// finishDeadline returns the time by which an invocation that holds a concurrency slot must
-// have finished.
-func finishDeadline(c *fleet.Command, row *fleet.Invocation) int64 {
-	if row.Released == 0 { // without rate control, all targets share the command's deadline
-		return c.Expires
-	}
-	return c.OverBy(row.Released)
-}
-
 // terminateUnreleased terminates the unreleased targets once MaxErrors is exceeded; none of them has been
 // told to start. A released target may have started, so it keeps its slot until its host
 // reports, but is no longer sent the order to start.

@@ -34,10 +34,13 @@ import (
 
 // Main runs one command line and returns the exit code. version and commit identify the build.
 func Main(args []string, version, commit string) int {
-	return mainWith(args, version, commit, service.Open)
+	return mainWith(args, version, commit, service.Open, patience)
 }
 
-func mainWith(args []string, version, commit string, manager func() (service.Manager, error)) int {
+// patience is how long a wait lasts before it is explained.
+const patience = 3 * time.Second
+
+func mainWith(args []string, version, commit string, manager func() (service.Manager, error), patience time.Duration) int {
 	// The first signal starts a graceful shutdown; the second kills the process.
 	ctx, stop := cmdenv.CancelOnSignal(context.Background())
 	defer stop()
@@ -68,6 +71,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		ReadyTimeout: setup.ReadyTimeout,
 		HasKeeper:    true,
 
+		Patience:         patience,
 		NewSignalContext: func() (context.Context, context.CancelFunc) { return cmdenv.CancelOnSignal(context.Background()) },
 		OpenTerminal:     cmdenv.OpenTerminal,
 		Password: func() ([]byte, error) {

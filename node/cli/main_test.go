@@ -35,7 +35,9 @@ func TestMain(m *testing.M) {
 	agentcmd.AdjustDev = adjustDev
 	passphrase.Work = 10
 	main := func(args []string) int {
-		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })
+		// On a busy machine, any command can be slow. So it explains its wait only if a script asks for that.
+		patience, _ := time.ParseDuration(os.Getenv("TEST_PATIENCE"))
+		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager }, patience)
 	}
 	fleet := func() {
 		if len(os.Args) == 2 && os.Args[1] == workerCommand {

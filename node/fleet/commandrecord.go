@@ -36,6 +36,8 @@ type Command struct {
 	MaxConcurrency string `msgpack:"mc"`
 	MaxErrors      string `msgpack:"me"`
 
+	OnOffline OnOffline `msgpack:"oo,omitempty"` // from feature level 8
+
 	Mint   Mint     `msgpack:"m"`
 	Counts []uint32 `msgpack:"n"`            // number of targets in each InvocationState
 	Silent uint32   `msgpack:"sl,omitempty"` // number of released targets that ended without a result from the host

@@ -51,10 +51,13 @@ func (c *Command) Limits() (concurrency, errors int) {
 	return max(1, resolveCount(c.MaxConcurrency, n)), resolveCount(c.MaxErrors, n)
 }
 
-// Staged reports whether hosts accept the command and then wait to be released. Hosts start
-// immediately if neither limit can take effect: all targets may run at once, and MaxErrors
-// could be exceeded only by the last one.
-func (c *Command) Staged() bool {
+// Staged reports whether hosts accept the command and then wait to be released. Otherwise they
+// start immediately.
+func (c *Command) Staged() bool { return c.RateControlled() || c.OnOffline != WaitForOffline }
+
+// RateControlled reports whether hosts may have to wait for each other. Neither limit can take effect
+// if all targets may run at once, and MaxErrors could be exceeded only by the last one.
+func (c *Command) RateControlled() bool {
 	n := len(c.Targets)
 	concurrency, errors := c.Limits()
 	limited := n > 1 && (concurrency < n || errors < n-1)
@@ -101,6 +104,14 @@ func (c *Command) StartBy(released int64) int64 {
 // OverBy returns the time by which a target released at the given time must have finished,
 // whether or not it reports a result.
 func (c *Command) OverBy(released int64) int64 { return c.StartBy(released) + (c.Expires - c.NotAfter) }
+
+// FinishBy returns the time by which an invocation that holds a concurrency slot must have finished.
+func (c *Command) FinishBy(row *Invocation) int64 {
+	if row.Released == 0 { // unless the command is staged, all targets share its deadline
+		return c.Expires
+	}
+	return c.OverBy(row.Released)
+}
 
 // Hear returns an invocation's next state after its host reports Staged or InProgress. A host
 // that reports InProgress without having been released is ignored, so it cannot claim a

@@ -48,6 +48,9 @@ type SendCommandRequest struct {
 
 	// PatchRun is a fleet extension for patch installations. It requires feature level 7.
 	PatchRun *PatchRunPart `json:"PatchRun,omitempty"`
+
+	// OnOffline is a fleet extension: "Skip" or "Abandon"; see fleet.OnOffline. It requires feature level 8.
+	OnOffline string `json:"OnOffline,omitempty"`
 }
 
 // PatchRunPart is a command's place in a patch run. See fleet.PatchRunPart.

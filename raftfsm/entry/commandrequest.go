@@ -81,6 +81,9 @@ type SendCommandV1 struct {
 	// PatchRun is the place of a patch installation in its run. It needs PatchRunLevel.
 	PatchRun *fleet.PatchRunPart `json:"PatchRun,omitempty"`
 
+	// OnOffline lets the leader give up on hosts that go offline. It needs TrustLevel.
+	OnOffline fleet.OnOffline `json:"OnOffline,omitempty"`
+
 	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
 	// PackIDs). Parsing moves it to the front of Targets. It needs RoleLevel.
 	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
@@ -156,6 +159,9 @@ func (r *SendCommandV1) check() error {
 	}
 
 	if err := r.normalizeRateControl(); err != nil {
+		return err
+	}
+	if err := r.OnOffline.Check(); err != nil {
 		return err
 	}
 
@@ -344,6 +350,13 @@ func (r *SendCommandV1) checksPackage() bool {
 func (r *SendCommandV1) needsQuoting() bool {
 	_, marked := r.Parameters[policy.QuotingParameter]
 	return marked
+}
+
+// NamesOnOffline reports whether an encoded SendCommandV1 has the field OnOffline, which voters below
+// TrustLevel reject even if it is empty.
+func NamesOnOffline(request []byte) bool {
+	var fields struct{ OnOffline json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.OnOffline != nil
 }
 
 // NeedsQuotingLevel reports whether an encoded SendCommandV1 has policy.QuotingParameter, which voters

@@ -160,6 +160,10 @@ type Expire struct {
 	// NotAttempted lists the targets that the leader never tried to reach, in ascending order. It
 	// only selects their reason, and needs ExtendLevel.
 	NotAttempted []uint32 `msgpack:"n,omitempty"`
+
+	// Offline lists targets that the leader gives up on, in ascending order; see fleet.OnOffline. An
+	// entry that has any ends only those.
+	Offline []uint32 `msgpack:"o,omitempty"`
 }
 
 // Said is a host's most recent reason for refusing a command.
@@ -185,6 +189,9 @@ func (e *Expire) Check() error {
 
 	if !slices.IsSorted(e.NotAttempted) {
 		return fleet.Errorf(fleet.Invalid, "the targets that were not attempted are not in ascending order")
+	}
+	if !slices.IsSorted(e.Offline) {
+		return fleet.Errorf(fleet.Invalid, "the offline targets are not in ascending order")
 	}
 	if len(e.Said) > MaxSaid {
 		return fleet.Errorf(fleet.Invalid, "%d refusal reasons exceed the limit of %d", len(e.Said), MaxSaid)

@@ -17,7 +17,7 @@ cd "$(dirname "$0")/../.."
 unset "${!FLEET_@}"
 fleet=${FLEET:-$PWD/bin/fleet}
 serf=${SERF:-$(command -v serf || true)}
-rounds=${ROUNDS:-5} limit=${LIMIT:-120} only=${ONLY:-bare fleet clush pdsh ansible-raw ansible-command serf}
+rounds=${ROUNDS:-5} limit=${LIMIT:-120} only=${ONLY:-bare fleet clush clush-warm pdsh ansible-raw ansible-command serf}
 sshd=$(command -v sshd || echo /usr/sbin/sshd)
 wants() { case " $only " in *" $1 "*) return 0 ;; esac; return 1; }
 has() { command -v "$1" >/dev/null; }
@@ -26,7 +26,7 @@ if wants bare; then only="bare ${only/bare/}"; fi # the others are compared with
 for what in $only; do
 	case $what in
 	before) [ -x "${BEFORE:-}" ] || { echo "BEFORE must name a fleet binary" >&2; exit 1; } ;;
-	bare | fleet | clush | pdsh | ansible-* | serf) ;;
+	bare | fleet | clush | clush-warm | pdsh | ansible-* | serf) ;;
 	*) echo "ONLY: unknown tool $what" >&2; exit 1 ;;
 	esac
 done
@@ -186,13 +186,18 @@ for n in ${TARGETS:-100 200}; do
 			fi
 			stop; rm -rf "$dir/fleet"
 			;;
-		clush | pdsh | ansible-*)
+		clush | clush-warm | pdsh | ansible-*)
 			if has "${what%%-*}" && has ssh && has "$sshd"; then
 				[ -f "$dir/sshd_config" ] && rm -f "$dir"/*_key*
 				ssh_targets
 				list=$(seq -f 'target%g' 1 "$n")
 				case $what in
 				clush) got=$(median clush -w "target[1-$n]" -f 64 -o "-F $dir/ssh_config" hostname) ;;
+				clush-warm) # the warm-up opens a connection to each target, and ControlPersist keeps it
+					warm="-F $dir/ssh_config -o ControlMaster=auto -o ControlPersist=$limit -o ControlPath=$dir/%n.control"
+					got=$(median clush -w "target[1-$n]" -f 64 -o "$warm" hostname)
+					for target in $list; do ssh -F "$dir/ssh_config" -S "$dir/$target.control" -O exit "$target" 2>/dev/null || true; done
+					;;
 				pdsh) got=$(PDSH_SSH_ARGS="-F $dir/ssh_config %h" median pdsh -R ssh -f 64 -w "target[1-$n]" hostname) ;;
 				*)
 					printf '%s\n' "$list" >"$dir/inventory"

@@ -120,7 +120,11 @@ func (s *hardenedSystem) untrustedScript() {
 
 func (s *hardenedSystem) personalAccount() {
 	s.desk.Sh(`fleet role put devs --may StartSession --account +personal && fleet operator add pat --role devs --new pat.credential`).OK()
-	s.fleet("exec", "--credential", "pat.credential", s.name, "--", "sh", "-c", "id -un; touch ~/file").OK().Has("pat")
+	s.fleet("exec", "--credential", "pat.credential", s.name, "--", "sh", "-c", "id -un").OK().Has("pat")
+
+	// A session gets the same umask as a login through PAM.
+	umask := s.sh("su pat -c umask").OK().Stdout
+	s.fleet("exec", "--credential", "pat.credential", s.name, "--", "sh", "-c", "umask").OK().Has("^" + umask)
 }
 
 // doctor must notice that fapolicyd blocks fleet, as on a host that got fapolicyd later. Its fix must work.
@@ -153,7 +157,7 @@ func (s *hardenedSystem) snaps() {
 	s.fleet("inventory", "collect", s.name).OK()
 	s.fleet("query", "SELECT Name, Version, Release FROM application WHERE Manager = 'snap'").OK().Has(`lxd +5\.20 +7`)
 	s.fleet("patch", "scan", s.name).OK()
-	s.fleet("patch", "status").Has("not covered by the baseline: .*1 snap on 1 host")
+	s.fleet("patch", "status").Has("the baseline does not cover 1 snap: lxd")
 }
 
 func (s *hardenedSystem) unenroll() {
@@ -193,7 +197,6 @@ func (s *hardenedSystem) compareScans(before map[string]string) {
 			s.t.Logf("%s: %s before joining, %s now", rule, before[rule], after[rule])
 		}
 	}
-	s.t.Log(s.sh("find /home -perm /027 -ls").Stdout)
 	s.t.Logf("%d of %d rules pass before and after", passed, len(before))
 	if passed < len(before)/2 {
 		s.t.Error("the bed is not hardened")

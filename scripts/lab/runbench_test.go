@@ -35,7 +35,8 @@ done; done`, rounds)
 	return medians
 }
 
-// BenchmarkRunBesideOpenSSH compares "fleet run" on one host with "ssh host true". The agents
+// BenchmarkRunBesideOpenSSH compares "fleet run" on one host with "ssh host true", on a new
+// connection and on one that ControlPersist keeps open. The agents
 // are systemd services, so each command has a keeper and control groups in a scope.
 // LAB_BINARY selects another fleet binary.
 //
@@ -53,11 +54,16 @@ func BenchmarkRunBesideOpenSSH(b *testing.B) {
 	r := client.Sh(run + "'cat /proc/$PPID/comm /proc/self/cgroup'").OK()
 	r.Has("fleet-keeper")
 	r.Has("fleet-commands-")
+	ssh := "ssh " + server.Address()
+	warmSSH := ssh + " -o ControlMaster=auto -o ControlPersist=10m -o ControlPath=/root/control"
+	client.Sh(warmSSH + " true >/dev/null 2>&1").OK() // the master process must not keep the pipes open
 	for b.Loop() {
-		took := mediansInTurn(b, client, 31, run+"true", "ssh "+server.Address()+" true")
+		took := mediansInTurn(b, client, 31, run+"true", ssh+" true", warmSSH+" true")
 		b.ReportMetric(float64(took[0].Milliseconds()), "fleet-ms")
 		b.ReportMetric(float64(took[1].Milliseconds()), "ssh-ms")
 		b.ReportMetric(float64(took[0])/float64(took[1]), "fleet/ssh")
+		b.ReportMetric(float64(took[2].Milliseconds()), "warm-ssh-ms")
+		b.ReportMetric(float64(took[0])/float64(took[2]), "fleet/warm-ssh")
 	}
 	b.ReportMetric(0, "ns/op")
 }

@@ -83,6 +83,7 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 		},
 		Hold:      d.isCloned,
 		Connected: d.connectionAge,
+		Silence:   d.silence,
 		Apart:     d.cfg.Apart,
 		Tree:      d.tree(),
 		Keep:      d.cfg.Copies.Keep,
@@ -118,6 +119,17 @@ func (d *Delivery) connectionAge(node fleet.NodeID) (age time.Duration, ok bool)
 		return 0, false
 	}
 	return time.Since(reach.Since), true
+}
+
+// silence returns how long ago a host last acknowledged a packet on its reverse connection, or 0 if the
+// system does not tell.
+func (d *Delivery) silence(node fleet.NodeID) (silence time.Duration, connected bool) {
+	if node == d.cfg.Self.ID() {
+		return 0, true
+	}
+	link := d.cfg.Member.RPC.Downlink(node)
+	silence, _ = link.Check()
+	return silence, link.Exists()
 }
 
 // tree returns this leader's relay tree configuration.

@@ -75,6 +75,9 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 	}
 
 	e.ReasonCode = e.Code()
+	if r.inv.State.Holds() {
+		e.Deadline = fleet.InstantOf(r.cmd.FinishBy(r.inv) + int64(entry.Skew))
+	}
 
 	// The reason of a successful patch command is a remark, which clients also get in parsed form.
 	if document.Patches(r.cmd.DocumentName) && r.inv.State == fleet.Success && e.Reason != "" {
@@ -191,8 +194,7 @@ func commandEvent(cmd *fleet.Command) fleet.CommandEvent {
 		TerminatedCount:       cmd.Count(fleet.Terminated),
 	}
 
-	// The limits can take effect only in a staged command, whose hosts wait for their turn to start.
-	if cmd.Staged() {
+	if cmd.RateControlled() { // otherwise the limits have no effect
 		e.MaxConcurrency, e.MaxErrors = cmd.MaxConcurrency, cmd.MaxErrors
 	}
 	return e

@@ -138,7 +138,7 @@ func examineClient(env *cmdenv.Env, c *cli.Context, addresses []string) ([]docto
 		options.Addresses = addresses
 	}
 
-	finished := env.WhileWaiting("waiting for the voters to respond")
+	finished := env.WhileWaiting(c, "waiting for the voters to respond")
 	defer finished()
 
 	// A failure to connect or to read the status becomes a finding, and the probes still run.

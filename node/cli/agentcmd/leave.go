@@ -73,7 +73,7 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	defer signal.Stop(hangups)
 
 	env.Sent = true // later errors are not usage errors
-	finished := env.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
+	finished := env.WhileWaiting(c, "waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})
 	finished()
 	if err != nil {

@@ -82,7 +82,7 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 	if err := env.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
 		return err
 	}
-	finished := env.WhileWaiting("waiting for the agent and its commands to stop")
+	finished := env.WhileWaiting(c, "waiting for the agent and its commands to stop")
 	err = r.Apply(c.Context)
 	finished()
 	if err != nil {

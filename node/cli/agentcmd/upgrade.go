@@ -74,7 +74,7 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags(targetFlags, remoterun.PhaseFlags("upgrade"), installFlags,
-			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OptionalArg, upgradeOrList)
 }
 

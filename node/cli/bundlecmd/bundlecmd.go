@@ -184,9 +184,7 @@ func collectFrom(env *cmdenv.Env, c *cli.Context, api *client.Client, selector t
 		return nil, err
 	}
 
-	finished := env.WhileWaiting("waiting for the hosts to describe their packages")
 	request, err := snapshots.Collect(c.Context, api, hosts.Nodes, env.Now())
-	finished()
 	if err != nil {
 		return nil, err
 	}

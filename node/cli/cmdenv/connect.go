@@ -115,6 +115,7 @@ func (e *Env) ConnectWith(c *cli.Context, prepare func(identity.Credential, *cli
 	}
 
 	e.askFrom = api.AskFrom()
+	e.explainWaits(c, api)
 	if err := e.checkLabels(c, api); err != nil {
 		api.Close()
 		return nil, err

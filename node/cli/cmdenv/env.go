@@ -59,6 +59,7 @@ type Env struct {
 	Manager      func() (service.Manager, error) // opens this host's service manager
 	Program      func() (string, error)          // returns the path of this binary
 	ReadyTimeout time.Duration                   // how long a started agent has to become ready
+	Patience     time.Duration                   // how long a wait lasts before it is explained; 0 is forever
 	HasKeeper    bool                            // this binary implements process.KeeperCommand
 
 	// Sent is set once a request may have been sent. After that, an Invalid error is no longer

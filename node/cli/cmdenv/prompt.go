@@ -159,20 +159,6 @@ func (e *Env) ConfirmUnlessYes(c *cli.Context, question string) error {
 // Say writes one line of untrusted text to stderr.
 func (e *Env) Say(text string) { fmt.Fprintln(e.Err, e.Wrap(0, display.EscapeCell(text))) }
 
-// WhileWaiting prints text unless the returned function is called within a few seconds.
-func (e *Env) WhileWaiting(text string) (finished func()) {
-	printed := make(chan struct{})
-	timer := time.AfterFunc(5*time.Second, func() {
-		defer close(printed)
-		e.Say(text)
-	})
-	return func() {
-		if !timer.Stop() {
-			<-printed
-		}
-	}
-}
-
 const (
 	MaxTypedLine = 4 << 10          // maximum bytes in a user name or password
 	LeaseVisible = 30 * time.Second // how long to wait for a voter to accept a new lease

@@ -72,7 +72,7 @@ or (with --wait) an association is paused or another change replaced this one,
 			confirmFlag(), strictFlag(), noSkipFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			[]cli.Flag{cmdenv.Opt.Online.Define("with --wait, list offline hosts instead of counting them as failed")},
-			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, applyFolder)
 }
 

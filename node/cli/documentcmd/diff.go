@@ -35,7 +35,7 @@ Exit codes: 0 no differences, 1 differences found, 2 request or a host's check f
 release, or hosts or steps were not checked, 64 usage error`,
 		Flags: cmdenv.Flags(pruneFlags("include what apply --prune would delete"),
 			[]cli.Flag{opt.Hosts.Define("show what would change on each host")},
-			strictFlag(), noSkipFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			strictFlag(), noSkipFlag(), cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, func(env *cmdenv.Env, c *cli.Context) error {
 		if opt.Hosts.Get(c) {
 			return diffError(env, withPlan(env, c, forDiff, diffHosts))

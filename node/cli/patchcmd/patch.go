@@ -95,7 +95,7 @@ Examples:
   fleet patch scan
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
-				Flags: withCommonFlags(patchSourceFlags()),
+				Flags: withCommonFlags(patchSourceFlags(), cmdenv.QuietFlag()),
 			}, cmdenv.OptionalArg, patchScan),
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
@@ -105,7 +105,7 @@ With --baseline, --only, --like or --allow-remove, their patch status is not upd
 Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
-				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), strictFlag),
+				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), patchSourceFlags(), strictFlag, cmdenv.QuietFlag()),
 			}, cmdenv.OptionalArg, patchPlan),
 			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
@@ -138,7 +138,7 @@ Examples:
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
 				Flags: withCommonFlags(planFlags(), remoterun.PhaseFlags("patch"), installFlags(), startFlags,
-					remoterun.RequestRoleFlags(), patchSourceFlags()),
+					remoterun.RequestRoleFlags(), patchSourceFlags(), cmdenv.QuietFlag()),
 			}, cmdenv.OptionalArg, patchInstall),
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{

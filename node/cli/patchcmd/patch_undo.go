@@ -47,7 +47,7 @@ Examples:
 			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
 			cmdenv.Opt.DryRun.Define("only show the plan"),
 			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, patchSourceFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, patchSourceFlags(), cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.ArgsBetween(1, 2), cmdenv.Connected(patchUndo))
 }
 
@@ -100,9 +100,7 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	p := &patchView{env: env, c: c, api: api}
-	stopWaiting := env.WhileWaiting("waiting for the hosts' plans")
 	p.Set, err = undo.Plan(c.Context, api, options)
-	stopWaiting()
 	p.report(err)
 	if err != nil {
 		return err
@@ -305,7 +303,7 @@ func (p *patchView) startHolds(u *patching.Undo, options patching.Options) (fini
 	}
 
 	return func() error {
-		stopWaiting := p.env.WhileWaiting("waiting for the other hosts to put the versions on hold")
+		stopWaiting := p.env.WhileWaiting(p.c, "waiting for the other hosts to put the versions on hold")
 		<-done
 		stopWaiting()
 		if err != nil {

@@ -56,7 +56,7 @@ func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *voter
 		return err
 	}
 
-	finished := env.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
+	finished := env.WhileWaiting(c, "waiting for the voters to commit the change; a new voter first copies the log")
 	done, err := r.Commit(c.Context, plan, opt.Force.Get(c))
 	finished()
 	if err != nil {

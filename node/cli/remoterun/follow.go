@@ -162,6 +162,8 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 		v.checks.Go(func() { v.explainReboot(ctx) })
 	default:
 		v.checks.Go(func() { v.explainWait(ctx) })
+		stopExplaining := v.explainUnreached(ctx)
+		defer stopExplaining()
 	}
 
 	onOlderVoter := func() {

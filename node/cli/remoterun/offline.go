@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/entry"
 )
 
 // An offline host sends no events, so a command that waits for one appears to hang. The viewer
@@ -147,6 +148,27 @@ func offlineAdvice(hosts string, online bool) string {
 		return hosts
 	}
 	return hosts + "; use --online to skip them"
+}
+
+// explainUnreached names the hosts that have not accepted the command after a few seconds, unless the
+// progress display does that. It says nothing about running hosts, whose stderr shares the stream.
+func (v *viewer) explainUnreached(ctx context.Context) (stop func()) {
+	if v.progress.enabled() {
+		return func() {}
+	}
+
+	ctx, onlyOnce := context.WithCancel(ctx)
+	notify := func(_ fleet.CommandID, awaited []run.Awaited) {
+		defer onlyOnce()
+		for _, group := range awaited {
+			group.Until = group.Until.Add(-entry.Skew) // see errNotReached
+			reportedElsewhere := v.table               // by reportOffline
+			if group.Cause == run.CauseNotReached || (group.Cause == run.CauseOffline && !reportedElsewhere) {
+				v.notice(cmdenv.WaitText(group, v.api.Time()))
+			}
+		}
+	}
+	return run.ExplainWait(run.WithWaitNotices(ctx, run.WaitNotices{After: v.env.Patience, Notify: notify}), v.api, v.a.Command)
 }
 
 // maxChecked is how many running hosts are checked for missed heartbeats at a time.

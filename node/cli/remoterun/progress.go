@@ -63,7 +63,7 @@ func (p *Progress) eraseSequence() string {
 }
 
 // explainAfter is how long a wait lasts before its cause is shown.
-const explainAfter = 5 * time.Second
+const explainAfter = 3 * time.Second
 
 // minDoneForEstimate is how many hosts must finish before the time left is estimated.
 const minDoneForEstimate = 5

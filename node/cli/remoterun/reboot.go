@@ -98,7 +98,7 @@ const reasonInterval = 10 * time.Second
 // a new reason, and none for a pending host.
 func (v *viewer) explainReboot(ctx context.Context) {
 	reported := map[string]string{} // the last reason printed, by host ID
-	for sleep.For(ctx, reasonInterval) {
+	for pause := explainAfter; sleep.For(ctx, pause); pause = min(2*pause, reasonInterval) {
 		v.screen.Lock()
 		idle := v.env.Now().Sub(v.lastEvent) >= explainAfter
 		v.screen.Unlock()

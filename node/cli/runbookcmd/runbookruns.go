@@ -50,7 +50,7 @@ Examples:
 			remoterun.Opt.MaxErrors.Define("start no more child runs once more than `N` or N% have failed (default 0)"),
 			remoterun.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
 			remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.MinArgs(1), runbookRun)
 }
 

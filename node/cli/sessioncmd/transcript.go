@@ -122,7 +122,7 @@ func sessionSearch(env *cmdenv.Env, c *cli.Context, filter sessions.Filter) erro
 
 	noteOmissions(env, c, api, q, len(all))
 
-	finished := env.WhileWaiting("searching " + display.Count(len(all), "session"))
+	finished := env.WhileWaiting(c, "searching "+display.Count(len(all), "session"))
 	found, err := sessions.Search(c.Context, api, all, keys, opt.Search.Get(c), opt.Limit.Get(c))
 	finished()
 	if err != nil {

@@ -124,7 +124,7 @@ func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 func followFlags() []cli.Flag {
 	return cmdenv.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")},
-		cmdenv.YesFlag("do not ask for confirmation"))
+		cmdenv.YesFlag("do not ask for confirmation"), cmdenv.QuietFlag())
 }
 
 // noRolloutID is passed to staterollout.Follow for a rollout that this command did not start.

@@ -60,7 +60,7 @@ Examples:
 					opt.MaxAge.Define("report a host as unknown once its scan is older than `DURATION` (default 35d)"),
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
 					cmdenv.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
-				}, cmdenv.SelectFlags(), cmdenv.RowsFlag(), cmdenv.ClientFlags()),
+				}, cmdenv.SelectFlags(), cmdenv.QuietFlag(), cmdenv.RowsFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OptionalArg, cmdenv.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",

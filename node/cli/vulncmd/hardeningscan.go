@@ -1,7 +1,6 @@
 package vulncmd
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,7 +9,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator/hardening"
 	"fleet/node/spec/nodeset"
@@ -220,11 +218,7 @@ func runScans(env *cmdenv.Env, c *cli.Context, api *client.Client, jobs []scanJo
 	results := []hardening.Summary{}
 	var failures []string
 	for _, job := range jobs {
-		stopWaiting := env.WhileWaiting(fmt.Sprintf("waiting for %s with the profile %s; a scan can take several minutes",
-			display.Count(len(job.hosts), "host"), job.Profile))
 		scans, failed, err := job.Run(c.Context, api, job.hosts)
-		stopWaiting()
-
 		results, failures = append(results, scans...), append(failures, failed...)
 		if err != nil {
 			noteFailures(env, failures)

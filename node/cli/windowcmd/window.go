@@ -94,7 +94,7 @@ Examples:
 				Flags: cmdenv.Flags([]cli.Flag{
 					remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
-				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+				}, cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, defverbs.ForNames(windowRun)),
 			env.Leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
@@ -103,7 +103,7 @@ Examples:
 Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
-				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+				Flags: cmdenv.Flags(cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, defverbs.ForNames(windowAttach)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",

@@ -228,6 +228,9 @@ func (c *Control) requireCommandLevels(ctx context.Context, body []byte) error {
 	if err := c.requireLevelIf(ctx, entry.PatchRunLevel, entry.NeedsPatchRunLevel, body); err != nil {
 		return err
 	}
+	if err := c.requireLevelIf(ctx, entry.TrustLevel, entry.NamesOnOffline, body); err != nil {
+		return err
+	}
 	return c.requireAccessLevel(ctx, body)
 }
 

@@ -82,6 +82,9 @@ type Config struct {
 	// Connected returns the age of a host's connection to this voter, or false if it has none. If
 	// Connected is nil, deadlines are never extended (extend.go).
 	Connected func(node fleet.NodeID) (age time.Duration, ok bool)
+	// Silence returns how long ago the host's machine last acknowledged a packet on that connection. If
+	// Silence is nil, the leader never gives up on a host (giveup.go).
+	Silence func(node fleet.NodeID) (silence time.Duration, connected bool)
 	// Apart returns a predicate, valid for one scheduling pass, that reports whether a target must
 	// wait for other hosts to finish. A target for which it returns false counts as started. Apart
 	// may be nil.

@@ -43,6 +43,7 @@ type follower struct {
 	turnAt        time.Time     // when to release the next targets; zero if none are ready
 	lastDelivery  time.Time     // when a host last accepted the command, or this leader began to deliver it
 	heldBack      int           // staged targets that the last step had to skip, such as members of a busy cluster
+	suspects      []uint32      // those among them that seem to be offline; see mustAnswerFirst
 
 	fanout      *fanout // nil if all deliveries are direct
 	redelivered bool    // redelivery to the staged hosts has been attempted
@@ -132,7 +133,14 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 	trust := store.Trust().Version
 	f.restored = store.PredatesRestore(c.Created)
 	todo := f.refreshOrders(c, trust, now)
+	f.probeSuspects(&todo, store, c, now)
 
+	if len(todo.offline) > 0 {
+		if err := f.proposeGivingUp(ctx, c, todo.offline, now); err != nil {
+			return stepRetry, err
+		}
+		return 0, nil // c is out of date
+	}
 	if todo.extend {
 		extended, err := f.extendDelivery(ctx, store, c, now)
 		if err != nil {
@@ -160,6 +168,9 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
 	wait = min(wait, untilRelease)
+	if len(f.suspects) > 0 {
+		wait = min(wait, linkCheck)
+	}
 
 	// These orders need no ticket, so they go out even if none can be signed.
 	if err := f.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {

@@ -19,6 +19,14 @@ import (
 // queryInterval is the time between queries to a target that is in progress.
 const queryInterval = 10 * time.Minute
 
+// queryIntervalOf is shorter if the queries also serve to find offline hosts.
+func queryIntervalOf(c *fleet.Command) time.Duration {
+	if c.OnOffline == fleet.AbandonOffline {
+		return probeInterval
+	}
+	return queryInterval
+}
+
 const reasonLost = "the host accepted the command but lost its record of it, so the result is unknown; the command may have run"
 
 // reportsLost reports whether a host answered a query by saying that it does not know c.

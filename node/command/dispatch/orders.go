@@ -45,12 +45,13 @@ type host struct {
 	backoff   time.Duration // the delay after the next failure
 
 	// What the leader has sent.
-	busy      bool   // an order is in flight
-	stop      func() // cancels the order in flight
-	attempted bool   // the host answered an order, or was sent one directly
-	held      bool   // the last order that was due had to wait; see Config.Hold and Config.Apart
-	renewals  int    // how often its release was renewed
-	sentTrust uint32 // newest trust.json version sent to the host
+	busy      bool      // an order is in flight
+	sentAt    time.Time // when the last order was sent directly
+	stop      func()    // cancels the order in flight
+	attempted bool      // the host answered an order, or was sent one directly
+	held      bool      // the last order that was due had to wait; see Config.Hold and Config.Apart
+	renewals  int       // how often its release was renewed
+	sentTrust uint32    // newest trust.json version sent to the host
 
 	// What the responses have shown. handleOutcome updates these fields.
 	accepted     bool         // the host confirmed that it has the command
@@ -61,6 +62,9 @@ type host struct {
 	staleTrust   bool         // the host may need a newer trust.json
 	refusal      string       // the host's latest reason for not accepting the command
 	failedRelay  fleet.NodeID // the relay that failed to reach the host
+
+	answeredAt      time.Time // when the host last responded
+	unansweredSince time.Time // when the first order after that was sent, if it has failed
 }
 
 func (f *follower) host(index uint32) *host {
@@ -99,6 +103,7 @@ type agenda struct {
 	giveUp  int64                     // earliest stamp at which a row expires
 	anyOpen bool                      // giveUp comes from an unfinished row
 	extend  bool                      // an online host could miss the delivery deadline
+	offline []uint32                  // targets to give up on
 }
 
 // wakeBy makes the next step happen at t or earlier.
@@ -142,6 +147,7 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		if !wanted {
 			continue
 		}
+		f.watchUnanswered(&todo, c, row, now)
 
 		// A newer trust.json may change the answer, so retry immediately, once per version.
 		// A query carries no trust.json.
@@ -199,7 +205,7 @@ func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now t
 		h.next = now.Add(releaseGrace) // the release may still be on its way
 	}
 	if f.isRoutineQuery(kind) {
-		h.next = now.Add(queryInterval)
+		h.next = now.Add(queryIntervalOf(c))
 	}
 	return h
 }

@@ -47,12 +47,13 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	}
 	h.accepted = h.accepted || answered
 	h.attempted = h.attempted || answered || o.wasSentDirectly()
+	h.trackAnswers(o, now)
 	f.trackRelayMiss(c, h, o, answered)
 
 	if o.kind != h.kind {
 		return // superseded; setOrder has scheduled the next send
 	}
-	f.scheduleNext(h, o, answered, now)
+	f.scheduleNext(c, h, o, answered, now)
 }
 
 // trackRelayMiss remembers a relay that failed to reach a host. The relay is blamed only once the
@@ -72,10 +73,10 @@ func (f *follower) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered
 }
 
 // scheduleNext records the effect of a host's current order, and sets when to contact it again.
-func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time) {
+func (f *follower) scheduleNext(c *fleet.Command, h *host, o outcome, answered bool, now time.Time) {
 	switch {
 	case f.isRoutineQuery(o.kind):
-		h.next = now.Add(queryInterval)
+		h.next = now.Add(queryIntervalOf(c))
 	case h.lacksCommand && o.kind == orderRelease:
 		h.next = time.Time{} // deliver without delay
 	case h.lacksCommand && o.kind == orderDeliver && answered:

@@ -61,8 +61,11 @@ func nextTargetsToRelease(c *fleet.Command, rows *rowIndex, now int64, held func
 
 	limit, _ := c.Limits()
 	freeSlots := limit - c.Held()
-	leftInWave := 2*reported + 1 - released
-	room := min(freeSlots, leftInWave, entry.MaxReleased)
+	room := min(freeSlots, entry.MaxReleased)
+	if c.RateControlled() {
+		leftInWave := 2*reported + 1 - released
+		room = min(room, leftInWave)
+	}
 
 	for row := range rows.staged() {
 		if len(next) >= room {
@@ -105,6 +108,7 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled 
 // checking again.
 func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (time.Duration, error) {
 	f.heldBack = 0
+	f.suspects = nil
 	if c.Count(fleet.Staged) == 0 {
 		return time.Hour, nil // a state change wakes the follower
 	}
@@ -116,7 +120,13 @@ func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet
 	}
 
 	apart := f.mustWaitPredicate(c)
-	held := func(index uint32) bool { return f.isDeliverySuspended(c, index) || apart(c.Targets[index]) }
+	held := func(index uint32) bool {
+		if f.mustAnswerFirst(c, index, now) {
+			f.suspects = append(f.suspects, index)
+			return true
+		}
+		return f.isDeliverySuspended(c, index) || apart(c.Targets[index])
+	}
 	next, heldBack := nextTargetsToRelease(c, &f.rows, now.UnixNano(), held)
 	f.heldBack = heldBack
 

@@ -81,6 +81,7 @@ func (f *follower) send(ctx context.Context, o outcome, call func(context.Contex
 	h := f.host(o.index)
 	orderCtx, stop := context.WithCancel(ctx) // also ends when another order replaces this one
 	h.busy = true
+	h.sentAt = f.d.cfg.Now()
 	h.stop = stop
 	f.busy++
 

@@ -135,6 +135,13 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 	}
 }
 
+// skipsOfflineHosts reports whether the leader may give up on hosts that go offline before they start.
+// They apply the association by themselves when they return, but not a patch installation.
+func (r *run) skipsOfflineHosts(b *bound) bool {
+	waitsForThem := b.installs || b.req.TimeoutSeconds > entry.PromptDelivery
+	return r.association != nil && !waitsForThem && r.Features() >= entry.TrustLevel
+}
+
 // commandFor completes a copy of a request for its hosts.
 func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
 	if err := r.checkCount(hosts); err != nil {
@@ -149,6 +156,9 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	}
 
 	req := new(*b.req)
+	if r.skipsOfflineHosts(b) {
+		req.OnOffline = string(fleet.SkipOffline)
+	}
 	if commandbuild.NeedsBaselines(req) {
 		if r.e.Approved != nil && raftfsm.ChangedSince(r.View, "Baseline", r.e.Approved.Index) {
 			return nil, errFinal{fleet.Errorf(fleet.Conflict, "a patch baseline changed after the approval")}

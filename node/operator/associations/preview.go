@@ -236,7 +236,8 @@ func previewOf(i *fleet.InvocationEvent) (p Preview) {
 	if strings.Contains(i.Reason, document.DryRunOnly) { // an older host rejects that parameter
 		return notChecked("the host needs release 0.5.0")
 	}
-	if i.Code() == fleet.HostNotReached { // a host counts as online for a while after it has gone
+	// A host counts as online for a while after it has gone.
+	if slices.Contains([]fleet.ReasonCode{fleet.HostNotReached, fleet.HostOffline, fleet.HostSilent}, i.Code()) {
 		return notChecked("the host did not answer")
 	}
 	if i.Code() == fleet.HostNotAttempted {

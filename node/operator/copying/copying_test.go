@@ -1,4 +1,4 @@
-package copying
+package copying_test
 
 import (
 	"context"
@@ -15,14 +15,13 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/operator/copying"
 	"fleet/node/operator/targets"
-	"fleet/node/protocol/filecopy"
 )
 
 // The hosts share one file system, and the client reaches them only through the voter.
 func TestMoreHostsThanConnections(t *testing.T) {
-	defer func(n int) { maxAttached = n }(maxAttached)
-	maxAttached = 2
+	copying.LimitAttached(t, 2)
 	ctx, dir, content := t.Context(), t.TempDir(), strings.Repeat("0123456789", 30_000)
 	f, err := devfleet.Start(ctx, devfleet.Options{Dir: filepath.Join(dir, "f"), Nodes: 5, Quorum: 1, Logger: slog.New(slog.DiscardHandler)})
 	testcheck.NoError(t, err)
@@ -34,17 +33,17 @@ func TestMoreHostsThanConnections(t *testing.T) {
 	testcheck.NoError(t, err)
 	testcheck.NoError(t, os.WriteFile(dir+"/source", []byte(content), 0o600))
 
-	var c *Copy
-	for _, o := range []Options{
+	var c *copying.Copy
+	for _, o := range []copying.Options{
 		{Sources: []string{dir + "/source"}, Destination: dir + "/copy"},
 		{Sources: []string{dir + "/copy"}, Destination: dir + "/collected", Collect: true},
 	} {
 		o.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("blocked") }
-		c = &Copy{Options: o}
+		c = &copying.Copy{Options: o}
 		r, err := c.Run(ctx, api, nodes)
 		testcheck.NoError(t, err)
 		for _, h := range r.Hosts {
-			if h.Status == Failed {
+			if h.Status == copying.Failed {
 				t.Errorf("%s: %s", h.Name, h.Reason)
 			}
 		}
@@ -56,11 +55,7 @@ func TestMoreHostsThanConnections(t *testing.T) {
 	}
 
 	// The voter must accept a route of the maximum size, and a host must be able to parse it.
-	var reason string
-	route, _, _ := plan(testHosts(maxHosts, maxHosts), binary)
-	a := &attempt{Copy: c, hosts: c.result.Hosts[:1], order: &filecopy.Order{Destination: dir, Manifest: fleet.Sum(nil), Route: route},
-		finished: func(_ *Host, result *fleet.InvocationEvent) { reason = result.Reason }}
-	if err := a.run(ctx); err != nil || !strings.Contains(reason, "not on the route") {
+	if reason, err := c.SendLongestRoute(ctx, dir); err != nil || !strings.Contains(reason, "not on the route") {
 		t.Errorf("got %v and %q, want the host to find that it is not on the route", err, reason)
 	}
 }

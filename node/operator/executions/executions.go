@@ -100,6 +100,9 @@ func Transient(err error) bool {
 func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
 	lastResponse := time.Now()
 	stepCount := 0
+	var slowStep explainer
+	defer slowStep.stop()
+
 	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
 		run, err := readRun(ctx, api, id)
 		if err == nil {
@@ -113,6 +116,7 @@ func Wait(ctx context.Context, api *client.Client, id string, progress func(*fle
 				pause = firstPoll
 			}
 			progress(run, nil)
+			slowStep.follow(ctx, api, run)
 		} else if ctx.Err() == nil { // a cancellation is reported below, with its cause
 			if !Transient(err) || time.Since(lastResponse) > maxOutage {
 				return nil, err

@@ -183,7 +183,9 @@ func (s *Scan) Run(ctx context.Context, api *client.Client, hosts []fleet.NodeVi
 		succeeded[i.InstanceId] = true
 		return nil
 	}
-	options := run.Options{Comment: "hardening profile " + s.Profile, Concurrency: s.Concurrency, MaxErrors: fleet.Unlimited}
+	options := run.Options{
+		Comment: "hardening profile " + s.Profile, Concurrency: s.Concurrency, MaxErrors: fleet.Unlimited, OnOffline: fleet.AbandonOffline,
+	}
 	id, failed, err := run.Each(ctx, api, able, document.HardeningScan, s.parameters(), options, recordSuccess)
 	failures = append(failures, failed...)
 	if err != nil {

@@ -211,7 +211,7 @@ func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.
 	}
 
 	// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
-	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited}
+	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited, OnOffline: fleet.AbandonOffline}
 	if set.reportActiveInstalls(ctx, api) {
 		options.DeliverWithin = run.PatchDelivery // a scan must wait for the host's installation to end
 	}

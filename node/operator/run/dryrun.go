@@ -46,6 +46,7 @@ func DryRun(store commandbuild.Store, task *fleet.WindowTask, unstored func(ssm.
 	req.TimeoutSeconds = int(DefaultDelivery.Seconds())
 	req.MaxConcurrency = fleet.Unlimited
 	req.MaxErrors = fleet.Unlimited
+	req.OnOffline = string(fleet.AbandonOffline)
 	return &Command{request: *req}, nil
 }
 

@@ -18,6 +18,10 @@ import (
 
 // SupportsPatchRun reports whether the voters accept Options.PatchRun.
 func SupportsPatchRun(ctx context.Context, api *client.Client) (bool, error) {
+	return hasFeatureLevel(ctx, api, entry.PatchRunLevel)
+}
+
+func hasFeatureLevel(ctx context.Context, api *client.Client, level uint32) (bool, error) {
 	var who fleet.GetCallerIdentityResult
 	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
 	if fleet.UnknownOperation.In(err) {
@@ -26,7 +30,7 @@ func SupportsPatchRun(ctx context.Context, api *client.Client) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return who.FeatureLevel >= entry.PatchRunLevel, nil
+	return who.FeatureLevel >= level, nil
 }
 
 // bindOwnRun makes an installation a patch run of its own, if the user runs the patch document

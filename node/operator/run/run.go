@@ -57,6 +57,9 @@ type Options struct {
 
 	// PatchRun is the place of a patch installation in its run. See SupportsPatchRun.
 	PatchRun *ssm.PatchRunPart
+
+	// OnOffline lets the voters give up on hosts that go offline. Voters before 0.6.0 wait for them anyway.
+	OnOffline fleet.OnOffline
 }
 
 // Command is a command that has not been sent yet.
@@ -81,6 +84,7 @@ func newCommand(parameters map[string][]string, o Options) *Command {
 		ServiceRoleArn: o.ServiceRole,
 		Destinations:   o.Destinations,
 		PatchRun:       o.PatchRun,
+		OnOffline:      string(o.OnOffline),
 	}
 
 	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
@@ -218,8 +222,19 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 
 // Send signs and sends a bound command. It runs whether or not anyone waits for it.
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
+	req := c.request
+	if req.OnOffline != "" {
+		supported, err := hasFeatureLevel(ctx, api, entry.TrustLevel)
+		if err != nil {
+			return ssm.Command{}, err
+		}
+		if !supported {
+			req.OnOffline = ""
+		}
+	}
+
 	var sent ssm.SendCommandResult
-	if err := ops.SendCommand.Call(ctx, api, c.request, &sent); err != nil {
+	if err := ops.SendCommand.Call(ctx, api, req, &sent); err != nil {
 		return ssm.Command{}, err
 	}
 	if sent.Command.TargetCount == 0 && !c.asSSM { // the labels changed after they were looked up
@@ -264,6 +279,8 @@ func Wait(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest
 	done func(*fleet.InvocationEvent) error) error {
 	retryable := []fleet.Kind{fleet.NoQuorum, fleet.Unavailable, fleet.Unknown, fleet.NotLeader}
 	deadline := time.Now().Add(patience)
+	stopExplaining := ExplainWait(ctx, api, req.CommandId)
+	defer stopExplaining()
 
 	// Each watch starts with the state of every host, so a retry repeats earlier results.
 	reported := map[fleet.NodeID]bool{}

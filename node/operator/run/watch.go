@@ -69,11 +69,8 @@ func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandReques
 // that, because it allows for clock skew between hosts.
 func ReachBy(c fleet.CommandEvent) time.Time { return time.Unix(0, c.GivenUp.Nanos()).Add(-entry.Skew) }
 
-// cancelNotice is how long a cancel may take before the wait is explained.
-const cancelNotice = 3 * time.Second
-
 // AwaitCancelled waits until a command has ended on these hosts, or on all. If that takes
-// long, it calls slow once with the hosts that it is waiting for.
+// longer than ctx's WaitNotices allow, it calls slow once with the hosts that it is waiting for.
 func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID, slow func(missing []string)) error {
 	w := &cancelWatch{allHosts: len(nodes) == 0, waiting: map[fleet.NodeID]bool{}, answers: NewAnswers(id)}
 	for _, n := range nodes {
@@ -86,7 +83,7 @@ func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID,
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	notice.Go(func() {
-		if sleep.For(ctx, cancelNotice) {
+		if after := noticesOf(ctx).After; after != 0 && sleep.For(ctx, after) {
 			w.reportMissing(slow)
 		}
 	})

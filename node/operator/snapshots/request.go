@@ -70,7 +70,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 	}
 	var runErr error
 	if len(capable) > 0 {
-		options := run.Options{Comment: "describe packages"}
+		options := run.Options{Comment: "describe packages", OnOffline: fleet.AbandonOffline}
 		_, c.LeftOut, runErr = run.Each(ctx, api, capable, document.DescribePackages, nil, options, addDescription)
 	}
 
