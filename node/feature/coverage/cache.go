@@ -16,12 +16,22 @@ type Cache struct {
 	mu      sync.Mutex
 	survey  *Survey
 	watches []<-chan struct{} // of the tables that the survey read, at that time
-	expires int64             // in Unix nanoseconds, like engine.Input.Stamp
+	runs    <-chan struct{}   // the watch of the executions
+
+	// In Unix nanoseconds, like engine.Input.Stamp.
+	taken, expires int64
 }
 
-// Get returns a survey of store, which must be a snapshot. It reuses the previous survey for up to a
-// minute, unless one of the tables below has changed. Results that depend only on the time or on
-// the progress of a rollout can therefore be that old.
+// A survey is reused for lifePerWork times its size, within these limits, so that its cost stays a
+// small share of an idle voter's. That delays only the warnings that come days before something ends.
+const (
+	minLife     = time.Minute
+	maxLife     = 30 * time.Minute
+	lifePerWork = 2 * time.Second
+)
+
+// Get returns a survey of store, which must be a snapshot. It reuses the previous survey unless one of
+// the tables below has changed. Results that depend on the progress of a rollout can be minLife old.
 func (c *Cache) Get(ctx context.Context, store *state.Store, in engine.Input) (*Survey, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -32,7 +42,8 @@ func (c *Cache) Get(ctx context.Context, store *state.Store, in engine.Input) (*
 		store.WatchDefinitions(), store.WatchOperators(), store.WatchRoles(), store.WatchNodes(), store.WatchTrust(),
 		store.WatchLeases(), store.WatchBackupSchedules(), store.WatchActivations(),
 	}
-	if in.Stamp < c.expires && slices.Equal(watches, c.watches) {
+	runsAreRecent := store.WatchExecutions() == c.runs || in.Stamp < c.taken+int64(minLife)
+	if in.Stamp < c.expires && runsAreRecent && slices.Equal(watches, c.watches) {
 		return c.survey, nil
 	}
 
@@ -45,7 +56,9 @@ func (c *Cache) Get(ctx context.Context, store *state.Store, in engine.Input) (*
 
 	c.survey = survey
 	c.watches = watches
-	c.expires = in.Stamp + int64(time.Minute)
+	c.runs = store.WatchExecutions()
+	life := min(max(minLife, lifePerWork*time.Duration(len(survey.Work))), maxLife)
+	c.taken, c.expires = in.Stamp, in.Stamp+int64(life)
 
 	// No table changes when work or its owner expires, so the survey must expire then too.
 	for _, w := range c.survey.Work {

@@ -38,7 +38,8 @@ func processCPU(b *testing.B) time.Duration {
 }
 
 // BenchmarkIdleWindows measures an idle minute. Each voter is asked for its status every
-// 15 seconds, as by a metrics scraper.
+// 15 seconds, as by a metrics scraper. With 500 windows, each also checks them all once in 17 minutes,
+// which a single minute does not include; BenchmarkWindowReads reports that cost as first-cpu-ms.
 func BenchmarkIdleWindows(b *testing.B) {
 	for _, windows := range []int{0, 500} {
 		b.Run(fmt.Sprint("windows=", windows), func(b *testing.B) {
