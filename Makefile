@@ -294,7 +294,7 @@ test-lab: console ## all lab tests, on hosts in namespaces (root; LAB_RUN=TestFa
 	@$(LAB_TEST) -timeout 3h -parallel 4 -run '$(LAB_RUN)' -skip '^TestSystem' $(TESTFLAGS) ./scripts/lab
 
 .PHONY: test-systems
-test-systems: ## one scenario on each of Debian 13, hardened hosts, dnf5, SELinux and arm64 in virtual machines, an air gap and a slow link (root; SYSTEM=SELinux selects one)
+test-systems: ## one scenario on each of Debian 13, hardened hosts, dnf5, SELinux and arm64 in virtual machines, an air gap, a slow link and a dead host (root; SYSTEM=SELinux selects one)
 	@$(LAB_TEST) -v -timeout 3h -parallel 2 -run '^TestSystem$(SYSTEM)' ./scripts/lab
 
 # TestManual uses every feature on real hosts. It takes longest, so it has its own process
