@@ -46,7 +46,7 @@ func givenUp(row *fleet.Invocation) fleet.Invocation {
 	end := fleet.Invocation{Index: row.Index, Code: noExitCode, Started: row.Started}
 	switch {
 	case row.Released != 0:
-		end.State, end.Reason = fleet.DeliveryTimedOut, missingResultReason(row)
+		end.State, end.Reason = fleet.DeliveryTimedOut, fleet.ReasonAbandoned
 	case row.State == fleet.CancelPending:
 		end.State, end.Reason = fleet.Cancelled, reasonCancelled
 	default:

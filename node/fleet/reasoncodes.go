@@ -22,6 +22,7 @@ const (
 	HostNotAttempted  ReasonCode = "HostNotAttempted" // fleet was late, not the host
 	HostDeclined      ReasonCode = "HostDeclined"
 	HostSilent        ReasonCode = "HostSilent"
+	HostAbandoned     ReasonCode = "HostAbandoned"
 	HostRemoved       ReasonCode = "HostRemoved"
 	HostRemovedBefore ReasonCode = "HostRemovedBefore"
 	HostBusy          ReasonCode = "HostBusy"
@@ -59,6 +60,7 @@ var reasonForms = map[ReasonCode]matcher{
 	NoStepRan:        isWholeSkip,
 	StepUnsupported:  isPartialSkip,
 
+	HostAbandoned:     matchExact(ReasonAbandoned),
 	HostRemoved:       matchExact(ReasonRemoved, ReasonReplaced),
 	HostRemovedBefore: matchExact(ReasonRemovedBefore, ReasonReplacedBefore, ReasonLeftBefore),
 	HostBusy:          isBusy,
@@ -108,7 +110,9 @@ func resultCode(statusDetails, reason string) ReasonCode {
 		return HostBusy
 	}
 
-	for _, code := range []ReasonCode{HostOffline, HostNotReached, HostNotAttempted, HostDeclined, HostSilent, HostRemoved, HostRemovedBefore} {
+	for _, code := range []ReasonCode{
+		HostOffline, HostNotReached, HostNotAttempted, HostDeclined, HostSilent, HostAbandoned, HostRemoved, HostRemovedBefore,
+	} {
 		if code.In(reason) {
 			return code
 		}

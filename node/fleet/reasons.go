@@ -19,6 +19,9 @@ const (
 	ReasonSilentBegun    = "the host began the command and fell silent: no result came before its time was over"
 )
 
+// ReasonAbandoned is for a DeliveryTimedOut target that the leader gave up on; see AbandonOffline.
+const ReasonAbandoned = "the host went offline before it reported a result"
+
 // Reasons for Interrupted targets whose hosts left the fleet or were removed while running the
 // command. Nothing more is sent to such a host.
 const (

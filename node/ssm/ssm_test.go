@@ -47,6 +47,7 @@ var extensions = map[string]bool{
 	"SendCommandRequest.Notify":           true,
 	"SendCommandRequest.Destinations":     true,
 	"SendCommandRequest.PatchRun":         true,
+	"SendCommandRequest.OnOffline":        true,
 	"Command.Notify":                      true,
 	"Command.Destinations":                true,
 	"Command.Operator":                    true,

@@ -214,3 +214,6 @@ func (h *handshake) verify(r rule, cs tls.ConnectionState) error {
 	h.peer = peer
 	return nil
 }
+
+// anonymousCertificate is for the download of a join script.
+var anonymousCertificate = sync.OnceValues(func() (tls.Certificate, error) { return identity.AnonymousCertificate(nameDownload) })

@@ -20,7 +20,7 @@ var hardenedProfiles = []string{"anssi_bp28_high", "cis_level2_server"}
 type hardenedSystem struct{ *system }
 
 // A host with sudo gets fleet from "fleet enroll".
-func TestSystemHardened(t *testing.T) {
+func TestSystemHardenedSudo(t *testing.T) {
 	t.Parallel()
 	s := newHardenedSystem(t, "hardened")
 	s.scenario(s.enroll)

@@ -144,9 +144,16 @@ func hardeningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	noteUngrouped(env, a.Ungrouped)
+	for _, name := range a.EmptyGroups {
+		env.QueryWarnings("the hardening group " + name + " has no hosts; check its labels with: fleet hardening group ls")
+	}
+	hasResults := func(s hardening.Summary) bool { return s.ResultFile != "" }
+	if p := selection.Profile; p != "" && !a.Policy.HasGroupFor(p) && !slices.ContainsFunc(a.Scans, hasResults) {
+		env.Notes([]string{"no group or result has the profile " + p})
+	}
 
 	notCompliant := func(s hardening.Summary) bool { return s.Status != patching.Compliant }
-	if opt.Strict.Get(c) && (len(a.Scans) == 0 || slices.ContainsFunc(a.Scans, notCompliant)) {
+	if opt.Strict.Get(c) && (len(a.Scans) == 0 || len(a.EmptyGroups) > 0 || slices.ContainsFunc(a.Scans, notCompliant)) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil

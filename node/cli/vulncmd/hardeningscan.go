@@ -1,6 +1,7 @@
 package vulncmd
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -150,7 +151,7 @@ func runOnSelection(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hard
 	if err != nil {
 		return err
 	}
-	return runScans(env, c, api, []scanJob{{s, hosts}})
+	return runScans(env, c, api, []scanJob{{s, hosts}}, nil)
 }
 
 // scanGroups scans each selected host as its groups require. limits applies to every scan.
@@ -160,7 +161,7 @@ func scanGroups(env *cmdenv.Env, c *cli.Context, api *client.Client, limits *har
 	if err != nil {
 		return err
 	}
-	groups := slices.DeleteFunc(policy.Groups, func(g hardening.Group) bool {
+	groups := slices.DeleteFunc(slices.Clone(policy.Groups), func(g hardening.Group) bool {
 		return opt.Profile.IsSet(c) && !scap.SameID(g.Profile, strings.TrimSpace(opt.Profile.Get(c)))
 	})
 	if len(groups) == 0 {
@@ -180,43 +181,68 @@ func scanGroups(env *cmdenv.Env, c *cli.Context, api *client.Client, limits *har
 		return err
 	}
 
-	jobs, ungrouped := divideByGroup(selected, groups, limits)
-	if len(jobs) == 0 {
+	d := divideByGroup(selected, policy, groups, limits)
+	if len(d.ungrouped) == len(selected) {
 		return fleet.Errorf(fleet.NotFound, "none of the hosts is in a hardening group").
 			WithHint("see fleet hardening group ls, or add --content and --profile")
 	}
-	noteUngrouped(env, ungrouped)
-	return runScans(env, c, api, jobs)
+	if cmdenv.Opt.Node.IsSet(c) && len(d.ungrouped) > 0 { // they were asked for by name
+		d.failures = append(d.failures, fleet.FewOf(d.ungrouped)+": in no hardening group")
+	} else {
+		noteUngrouped(env, d.ungrouped)
+	}
+
+	for _, job := range d.jobs {
+		env.QueryWarnings(job.LocalDifferences(c.Context, api)...)
+	}
+	return runScans(env, c, api, d.jobs, d.failures)
 }
 
-// divideByGroup returns a job for each group that has some of the hosts, and the names of the other hosts.
-func divideByGroup(hosts []fleet.NodeView, groups []hardening.Group, limits *hardening.Scan) (jobs []scanJob, ungrouped []string) {
+// A division assigns hosts to the scans of their groups.
+type division struct {
+	jobs      []scanJob // one for each group that has some of the hosts
+	ungrouped []string  // the names of the hosts in none of the groups
+	failures  []string  // about the hosts whose groups conflict
+}
+
+func divideByGroup(hosts []fleet.NodeView, policy *hardening.Policy, groups []hardening.Group, limits *hardening.Scan) (d division) {
 	grouped := map[fleet.NodeID]bool{}
+	conflicts := map[string][]string{} // host names by explanation
 	for i := range groups {
-		job := scanJob{Scan: limits.ForGroup(&groups[i])}
+		g := &groups[i]
+		job := scanJob{Scan: limits.ForGroup(g)}
 		for _, n := range hosts {
-			if groups[i].Labels.Match(n.Labels) {
+			if !g.Labels.Match(n.Labels) {
+				continue
+			}
+			grouped[n.InstanceId] = true
+			if conflict := policy.Conflict(g, n.Labels); conflict != "" {
+				conflicts[conflict] = append(conflicts[conflict], n.Name)
+			} else {
 				job.hosts = append(job.hosts, n)
-				grouped[n.InstanceId] = true
 			}
 		}
 		if len(job.hosts) > 0 {
-			jobs = append(jobs, job)
+			d.jobs = append(d.jobs, job)
 		}
 	}
 
+	for _, conflict := range slices.Sorted(maps.Keys(conflicts)) {
+		names := slices.Compact(slices.Sorted(slices.Values(conflicts[conflict])))
+		d.failures = append(d.failures, fleet.FewOf(names)+": "+conflict)
+	}
 	for _, n := range hosts {
 		if !grouped[n.InstanceId] {
-			ungrouped = append(ungrouped, n.Name)
+			d.ungrouped = append(d.ungrouped, n.Name)
 		}
 	}
-	return jobs, ungrouped
+	return d
 }
 
-// runScans runs the jobs one after the other, and prints their results together.
-func runScans(env *cmdenv.Env, c *cli.Context, api *client.Client, jobs []scanJob) error {
+// runScans runs the jobs one after the other, and prints their results together. failures describes the
+// hosts that cannot be scanned.
+func runScans(env *cmdenv.Env, c *cli.Context, api *client.Client, jobs []scanJob, failures []string) error {
 	results := []hardening.Summary{}
-	var failures []string
 	for _, job := range jobs {
 		scans, failed, err := job.Run(c.Context, api, job.hosts)
 		results, failures = append(results, scans...), append(failures, failed...)
@@ -227,7 +253,7 @@ func runScans(env *cmdenv.Env, c *cli.Context, api *client.Client, jobs []scanJo
 	}
 
 	var printErr error
-	if !jobs[0].Remove {
+	if len(jobs) == 0 || !jobs[0].Remove {
 		slices.SortStableFunc(results, func(a, b hardening.Summary) int { return nodeset.Compare(a.Name, b.Name) })
 		printErr = printSummaries(env, c, results)
 	}

@@ -7,12 +7,14 @@ package scheduler
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm/state"
 )
 
 // hostView asks the voters which hosts are offline, once in each pass and only if a job needs it.
@@ -66,8 +68,9 @@ func (h *hostView) offline(id fleet.NodeID) bool {
 type hostFindings struct {
 	hosts    *hostView
 	req      *rpc.DeriveRequest
-	obstacle obstacle // why the job has been failing, if it has
-	rollout  bool     // the record belongs to an association
+	obstacle obstacle         // why the job has been failing, if it has
+	rollout  bool             // the record belongs to an association
+	previous *state.Execution // that association's last rollout, or nil
 
 	skipped    map[fleet.NodeID]bool
 	doubtful   map[uint32]bool
@@ -81,7 +84,7 @@ func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 	}
 
 	switch {
-	case f.hosts.offline(id):
+	case f.hosts.offline(id), f.isStillGone(id):
 		f.anyOffline = true
 	case f.rollout && !f.hosts.seen(id).Associations:
 		// A rollout also skips an online host whose agent does not support associations.
@@ -92,6 +95,15 @@ func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 	f.skipped[id] = true
 	f.req.Offline = append(f.req.Offline, id)
 	return true
+}
+
+// isStillGone reports whether the last rollout gave up on a host, and it has sent no heartbeat since. It
+// can still count as online, and would otherwise be the canary of every further attempt.
+func (f *hostFindings) isStillGone(id fleet.NodeID) bool {
+	if f.previous == nil || !slices.Contains(f.previous.Hosts.Offline, id) {
+		return false
+	}
+	return f.hosts.seen(id).LastSeen.Before(time.Unix(0, f.previous.Started))
 }
 
 // isDoubtful implements engine.Input.Doubtful. It reports whether a host's patch result may be wrong

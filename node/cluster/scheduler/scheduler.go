@@ -239,6 +239,11 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		skipped:  map[fleet.NodeID]bool{},
 		doubtful: map[uint32]bool{},
 	}
+	if continuesRollout {
+		findings.previous = store.Rollouts(row.Name).Last
+	} else if j.association != "" {
+		findings.previous = store.Rollouts(j.association).Last
+	}
 	e, err := s.derive(ctx, store, req, engine.Input{
 		Like:     s.leaderLike(ctx, store.View, req, hosts, o),
 		Offline:  findings.isSkipped,

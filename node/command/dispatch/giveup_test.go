@@ -93,7 +93,7 @@ func TestGivingUp(t *testing.T) {
 		endsBy    time.Duration // its row
 	}{
 		{"off from the start", fleet.AbandonOffline, mortalHosts{returnsAt: never}, fleet.ReasonOffline, 16 * s},
-		{"off while it runs", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: never}, fleet.ReasonSilentBegun, 41 * s},
+		{"off while it runs", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: never}, fleet.ReasonAbandoned, 41 * s},
 		{"off for a moment", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: 32 * s}, ranInTime, 70 * s},
 		{"slow to answer", fleet.AbandonOffline, mortalHosts{diesAt: never, returnsAt: never, answersAt: 40 * s}, ranInTime, 2 * time.Minute},
 		{"a command that waits", fleet.WaitForOffline, mortalHosts{returnsAt: 55 * s}, ranInTime, 57 * s},

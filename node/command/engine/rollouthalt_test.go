@@ -110,6 +110,18 @@ func (w *world) loseFirstHost(schedule, concurrency string) {
 	w.offline = "a"
 }
 
+// releaseStaged gives all waiting hosts their turn.
+func (w *world) releaseStaged() {
+	c := w.command()
+	release := &entry.Release{Stamp: w.stamp(), Command: c.ID, Attempt: 1}
+	for _, row := range w.view().Invocations(c.ID) {
+		if row.State == fleet.Staged {
+			release.Indexes = append(release.Indexes, row.Index)
+		}
+	}
+	w.must(release)
+}
+
 // confirmCancellations has the hosts that were canceled before their turn report that, and ticks.
 func (w *world) confirmCancellations() {
 	c := w.command()
@@ -153,6 +165,7 @@ func TestLostHostDoesNotStopSchedule(t *testing.T) {
 		},
 		"the other hosts are running": func(w *world) {
 			w.loseFirstHost("rate(1 minute)", "100%")
+			w.releaseStaged()
 			w.report(fleet.InProgress, "abcv")
 			w.tick(30 * time.Minute)
 			if w.execution().Halted {

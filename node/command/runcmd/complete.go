@@ -47,7 +47,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		whole.State = fleet.Cancelled
 		whole.Reason = "cancelled; " + whole.Reason
 	}
-	if whole.State == fleet.Interrupted && j.doc.Idempotent && running.Err() != nil {
+	if whole.State == fleet.Interrupted && j.mayStartOver() && running.Err() != nil {
 		// The agent is stopping, and the document is safe to repeat, so the next agent starts it over.
 		r.cfg.Logger.Info("command will be run again", "command", e.Command)
 		return

@@ -157,7 +157,7 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 
 	for {
 		now, known := r.cfg.Clock.FleetTime()
-		next := chooseCourse(e, j.ticket, j.doc.Idempotent, now, known)
+		next := chooseCourse(e, j.ticket, j.mayStartOver(), now, known)
 		if next == courseInterrupt && r.mayFinishTransaction(e, j.ticket, j, now) {
 			next = courseRun // a half-done transaction is completed by running it again
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/command/journal"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -338,6 +339,30 @@ func TestIdempotentRestartRespectsReleaseDeadline(t *testing.T) {
 	h.start()
 	if results, _ := h.reports(t, 1); results[0].State != fleet.Interrupted || c.count() != 0 {
 		t.Errorf("%s, and it ran %d times", results[0].State, c.count())
+	}
+}
+
+// The leader may have given up on an interrupted plan, so it does not run again, even before the deadline.
+func TestStagedPlanDoesNotStartOver(t *testing.T) {
+	const idempotent = `{"schemaVersion":"2.2","idempotent":true,"mainSteps":[
+		{"action":"aws:runShellScript","name":"a","inputs":{"runCommand":["x"]}}]}`
+	for want, parameters := range map[fleet.InvocationState]map[string][]string{
+		fleet.Success:     nil,
+		fleet.Interrupted: {document.DryRunOnly: {"true"}},
+	} {
+		w, dir := newWorld(time.Now().Round(0)), t.TempDir()
+		o := w.order(1, idempotent, parameters)
+		o.ticket.Kind = ticket.KindStaged
+		h := w.newHost(t, dir, nil)
+		h.deliver(t, w.delivery(o))
+		testcheck.NoError(t, h.journal.Start(commandKey(1), 1, w.begin.Add(time.Minute).UnixNano()))
+		_, _ = h.journal.Close(), h.blobs.Close()
+
+		h = w.newHost(t, dir, func(cfg *Config) { cfg.Starter = new(children).start })
+		h.start()
+		if results, _ := h.reports(t, 1); results[0].State != want {
+			t.Errorf("with the parameters %v: got %s, want %s", parameters, results[0].State, want)
+		}
 	}
 }
 

@@ -42,6 +42,7 @@ import (
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
 	"fleet/node/system/process"
 	"fleet/node/trust/ticket"
 )
@@ -268,6 +269,19 @@ type job struct {
 
 	portRules func() []string // see Task.PortRules
 	remark    *firstRemark
+}
+
+// mayStartOver reports whether an interrupted command may run again from its first step. A staged
+// scan or plan may not, because the leader may have given up on this host; see fleet.AbandonOffline.
+func (j *job) mayStartOver() bool {
+	isPatchScan := slices.Equal(j.parameters["Operation"], []string{"Scan"}) &&
+		j.doc.MayRun(definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3)
+	isDryRun := j.parameters[document.DryRunOnly] != nil
+	onlyReads := isPatchScan || isDryRun ||
+		j.doc.MayRun(document.ActionHardeningScan, document.ActionHardeningScanV2, document.ActionDescribePackages)
+
+	mayBeAbandoned := onlyReads && j.ticket.Staged() && !fleet.IsDerivedID(string(j.ticket.Command))
+	return j.doc.Idempotent && !mayBeAbandoned
 }
 
 // association returns the name of the association that the job applies, or "". As in observerOf, only

@@ -165,12 +165,15 @@ func TestScan(t *testing.T) {
 // "fleet hardening scan --all" in a mixed fleet gives some hosts the content of another system.
 func TestScanThatChecksNothingKeepsResults(t *testing.T) {
 	h, ctx := newHost(t), t.Context()
-	for mode, want := range map[os.FileMode]string{0o644: "1/1/1/0 [exists=pass private=fail door=manual] ", 0o600: passing} {
-		testcheck.NoError(t, os.Chmod(h.File("secret"), mode))
+	for _, tc := range []struct {
+		mode os.FileMode
+		want string
+	}{{0o644, "1/1/1/0 [exists=pass private=fail door=manual] "}, {0o600, passing}} {
+		testcheck.NoError(t, os.Chmod(h.File("secret"), tc.mode))
 		h.run(ctx, nil, "")
 		h.run(ctx, inputs{"content": "other"}, "another operating system or release; the earlier results are kept")
 
-		s := h.expect(time.Now(), want)
+		s := h.expect(time.Now(), tc.want)
 		if s.Content != "ds" || !strings.HasPrefix(s.LaterFailure, "with other: no rule") {
 			t.Errorf("got %+v", s)
 		}

@@ -36,18 +36,26 @@ const wrapper = `echo 1000 2>/dev/null >/proc/self/oom_score_adj; ulimit -d "$1"
 type lastOutput []byte
 
 func (l *lastOutput) Write(b []byte) (int, error) {
-	const keep = 400 // bytes
+	const keep = 16 << 10
 	*l = append(*l, b...)
 	*l = (*l)[max(0, len(*l)-keep):]
 	return len(b), nil
 }
 
-// quote returns the output as the end of an error message.
+// quote returns a part of the output as the end of an error message: oscap's first error, which is
+// the cause of the others, or else the last words.
 func (l *lastOutput) quote() string {
-	if words := strings.Fields(string(*l)); len(words) > 0 {
-		return ": " + strings.Join(words, " ")
+	const maxBytes = 400
+	text := strings.Join(strings.Fields(string(*l)), " ")
+	if text == "" {
+		return ""
 	}
-	return ""
+
+	start := strings.Index(text, "OpenSCAP Error:")
+	if start < 0 {
+		start = max(0, len(text)-maxBytes)
+	}
+	return ": " + strings.ToValidUTF8(text[start:min(start+maxBytes, len(text))], "")
 }
 
 // runOscap fails unless oscap has evaluated the rules within a limit of resident memory.

@@ -185,7 +185,7 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) error {
 	if err != nil {
 		return err
 	}
-	profile, err := p.findProfile(o.profile, s.Summary.ContentSHA256, s.Summary.TailoringSHA256)
+	profile, err := p.findProfile(o.profile, &s.Summary)
 	if err != nil {
 		return err
 	}
@@ -205,8 +205,9 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) error {
 	return s.readResults(results, arf)
 }
 
-// findProfile returns the full ID of a profile, given the digests of the content and of any tailoring file.
-func (p *Part) findProfile(name, contentSHA256, tailoringSHA256 string) (string, error) {
+// findProfile returns the full ID of a profile in the files that sum names, and adds any tailoring to sum.
+func (p *Part) findProfile(name string, sum *inventoryspec.ScapSummary) (string, error) {
+	contentSHA256, tailoringSHA256 := sum.ContentSHA256, sum.TailoringSHA256
 	profiles, err := parseFile(p.path(contentSHA256), scap.Profiles)
 	if err != nil {
 		return "", err
@@ -223,6 +224,7 @@ func (p *Part) findProfile(name, contentSHA256, tailoringSHA256 string) (string,
 	if err != nil {
 		return "", err
 	}
+	sum.TailoringChanges = tailoring.Describe(id)
 	return parseFile(p.path(contentSHA256), func(content io.Reader) (string, error) { return id, tailoring.CheckAgainst(content, id) })
 }
 

@@ -237,7 +237,7 @@ func previewOf(i *fleet.InvocationEvent) (p Preview) {
 		return notChecked("the host needs release 0.5.0")
 	}
 	// A host counts as online for a while after it has gone.
-	if slices.Contains([]fleet.ReasonCode{fleet.HostNotReached, fleet.HostOffline, fleet.HostSilent}, i.Code()) {
+	if slices.Contains([]fleet.ReasonCode{fleet.HostNotReached, fleet.HostOffline, fleet.HostAbandoned}, i.Code()) {
 		return notChecked("the host did not answer")
 	}
 	if i.Code() == fleet.HostNotAttempted {

@@ -59,6 +59,8 @@ type Standing struct {
 	Query    string    `json:"-"`
 	Document string    `json:"-"` // set for an association
 	Hosts    []Verdict `json:"-"`
+
+	lacksHosts bool // the hosts that it is meant for are not selected, so their results are unknown
 }
 
 // newStanding sorts and counts the verdicts of a rule.

@@ -61,10 +61,9 @@ func withHardeningPolicy(ctx context.Context, api *client.Client, at, profile st
 
 	judged := newStanding(s.Rule, s.Title, s.Severity, verdicts)
 	judged.Query, judged.Warnings = s.Query, s.Warnings
-	for _, g := range policy.Groups {
-		if scap.SameID(g.Profile, profile) && len(a.Members(&g)) == 0 && !api.Limited() {
-			judged.Warnings = append(judged.Warnings, "the hardening group "+g.Name+" has no hosts")
-		}
+	for _, name := range a.EmptyGroups {
+		judged.Warnings = append(judged.Warnings, "the hardening group "+name+" has no hosts")
+		judged.lacksHosts = true
 	}
 	return judged, nil
 }

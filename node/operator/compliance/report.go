@@ -28,7 +28,7 @@ func NewReport(list []*Standing) *Report {
 			r.Broken[host] = append(r.Broken[host], s.Rule)
 		}
 		r.Failed = r.Failed || s.Problem != ""
-		r.Unknown = r.Unknown || len(s.Unknown) > 0
+		r.Unknown = r.Unknown || len(s.Unknown) > 0 || s.lacksHosts
 	}
 
 	slices.SortStableFunc(r.Rules, func(a, b *Standing) int {

@@ -4,12 +4,10 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"os"
-	"os/exec"
-	"syscall"
 
 	"fleet/node/system/fapolicyd"
+	"fleet/node/system/process"
 	"fleet/node/system/selinux"
 	"fleet/node/system/service"
 )
@@ -36,26 +34,26 @@ func (e *examination) checkFapolicyd(ctx context.Context) {
 		return
 	}
 
-	switch err := startUnprivileged(ctx, service.ProgramPath); {
-	case err == nil:
+	const cannotExecute, notFound = 126, 127 // the shell's exit codes
+	switch exit, err := startUnprivileged(ctx, service.ProgramPath); {
+	case err != nil:
+		e.add("fapolicyd", Skipped, "cannot check whether it allows fleet to run: "+err.Error(), "")
+	case exit.Signal == 0 && exit.Code == 0:
 		e.add("fapolicyd", OK, "it allows "+service.ProgramPath+" to run", "")
-	case errors.Is(err, os.ErrNotExist):
+	case exit.Code == notFound:
 		e.add("fapolicyd", OK, "it is running; fleet join adds the installed binary to "+fapolicyd.TrustFile, "")
-	case errors.Is(err, syscall.EPERM):
+	case exit.Code == cannotExecute:
 		e.add("fapolicyd", Problem, "it blocks "+service.ProgramPath+", so SFTP fails and only root can run fleet", daemon.Remedy())
 	default:
-		e.add("fapolicyd", Skipped, "cannot check whether it allows fleet to run: "+err.Error(), "")
+		e.add("fapolicyd", Skipped, `cannot check whether it allows fleet to run: "fleet version" failed`, "")
 	}
 }
 
 // startUnprivileged runs "PROGRAM version" without root, which fapolicyd's default rules exempt.
-func startUnprivileged(ctx context.Context, program string) error {
-	const nobody = 65534
-	cmd := exec.CommandContext(ctx, program, "version")
-	cmd.Dir = "/"
-	cmd.Env = []string{}
+func startUnprivileged(ctx context.Context, program string) (process.Exit, error) {
+	spec := process.Spec{Args: []string{"/bin/sh", "-c", `exec "$0" version`, program}}
 	if os.Geteuid() == 0 {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+		spec.User = "nobody"
 	}
-	return cmd.Run()
+	return process.Run(ctx, spec)
 }

@@ -5,6 +5,7 @@ package hardening
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -125,6 +126,20 @@ func (p *Policy) IsEmpty() bool { return len(p.Groups)+len(p.Exceptions) == 0 }
 // HasGroupFor reports whether a profile belongs to groups. Otherwise, every host must pass it.
 func (p *Policy) HasGroupFor(profile string) bool {
 	return slices.ContainsFunc(p.Groups, func(g Group) bool { return scap.SameID(g.Profile, profile) })
+}
+
+// Conflict explains why a host with these labels cannot satisfy the group g, or returns "". A host
+// keeps one scan of each profile, so its groups must agree on the files.
+func (p *Policy) Conflict(g *Group, labels map[string]string) string {
+	for i := range p.Groups {
+		other := &p.Groups[i]
+		sameFiles := other.Content == g.Content && other.Tailoring == g.Tailoring
+		if scap.SameID(other.Profile, g.Profile) && !sameFiles && other.Labels.Match(labels) {
+			return fmt.Sprintf("the groups %s and %s have different files for the profile %s: change their labels",
+				min(g.Name, other.Name), max(g.Name, other.Name), scap.ShortID(g.Profile))
+		}
+	}
+	return ""
 }
 
 // exceptionFor returns the exception in force for a failure on a host with these labels, or nil.

@@ -25,9 +25,10 @@ type Report struct {
 	Generated time.Time `json:"Generated"`
 	Scope     string    `json:"Scope"` // which hosts and profiles it covers
 
-	Scans     []Summary    `json:"Scans"`
-	Ungrouped []string     `json:"Ungrouped,omitempty"` // see Assessment
-	Rules     []RuleResult `json:"Rules"`
+	Scans       []Summary    `json:"Scans"`
+	Ungrouped   []string     `json:"Ungrouped,omitempty"` // see Assessment
+	EmptyGroups []string     `json:"EmptyGroups,omitempty"`
+	Rules       []RuleResult `json:"Rules"`
 	*Policy
 }
 
@@ -44,13 +45,14 @@ func ReadReport(ctx context.Context, api *client.Client, sel Selection) (*Report
 	}
 
 	return &Report{
-		Fleet:     api.FleetName(),
-		Generated: api.Time().UTC().Truncate(time.Second),
-		Scope:     describeScope(sel, api.Limited()),
-		Scans:     a.Scans,
-		Ungrouped: a.Ungrouped,
-		Rules:     rules,
-		Policy:    a.Policy,
+		Fleet:       api.FleetName(),
+		Generated:   api.Time().UTC().Truncate(time.Second),
+		Scope:       describeScope(sel, api.Limited()),
+		Scans:       a.Scans,
+		Ungrouped:   a.Ungrouped,
+		EmptyGroups: a.EmptyGroups,
+		Rules:       rules,
+		Policy:      a.Policy,
 	}, nil
 }
 

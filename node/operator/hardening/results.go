@@ -44,13 +44,14 @@ type Summary struct {
 	ResultFile    string    `json:"ResultFile,omitempty"`
 	ResultSHA256  string    `json:"ResultSHA256,omitempty"`
 
-	Accepted        int    `json:"Accepted"`        // those of Failed that have an exception
-	Group           string `json:"Group,omitempty"` // the group that requires the scan
-	Tailoring       string `json:"Tailoring,omitempty"`
-	TailoringSHA256 string `json:"TailoringSHA256,omitempty"`
-	ARFFile         string `json:"ARFFile,omitempty"`
-	ARFSHA256       string `json:"ARFSHA256,omitempty"`
-	LaterFailure    string `json:"LaterFailure,omitempty"` // why a later scan left these results in place
+	Accepted         int    `json:"Accepted"`        // those of Failed that have an exception
+	Group            string `json:"Group,omitempty"` // the group that requires the scan
+	Tailoring        string `json:"Tailoring,omitempty"`
+	TailoringSHA256  string `json:"TailoringSHA256,omitempty"`
+	TailoringChanges string `json:"TailoringChanges,omitempty"`
+	ARFFile          string `json:"ARFFile,omitempty"`
+	ARFSHA256        string `json:"ARFSHA256,omitempty"`
+	LaterFailure     string `json:"LaterFailure,omitempty"` // why a later scan left these results in place
 
 	command fleet.CommandID
 	isScan  bool // the host has reported it
@@ -78,6 +79,10 @@ type Assessment struct {
 	// Ungrouped names the hosts that need no scan: they have none, and belong to no group.
 	Ungrouped []string
 
+	// EmptyGroups names the groups whose labels match no host, which is usually a mistake. It is set only
+	// if all hosts were read.
+	EmptyGroups []string
+
 	Policy *Policy
 	hosts  map[fleet.NodeID]host // empty if Policy is
 }
@@ -104,25 +109,26 @@ func summaryOf(row patchspec.Row) Summary {
 	}
 
 	s := Summary{
-		InstanceId:      fleet.NodeID(row["node_id"]),
-		Name:            row["node"],
-		Profile:         row["Profile"],
-		Reason:          cmp.Or(row["Unknown"], row["Stale"]),
-		Passed:          number("PassedCount"),
-		Failed:          number("FailedCount"),
-		Manual:          number("ManualCount"),
-		NotApplicable:   number("NotApplicableCount"),
-		Content:         row["Content"],
-		ContentSHA256:   row["ContentSHA256"],
-		ResultFile:      row["ResultFile"],
-		ResultSHA256:    row["ResultSHA256"],
-		Tailoring:       row["Tailoring"],
-		TailoringSHA256: row["TailoringSHA256"],
-		ARFFile:         row["ARFFile"],
-		ARFSHA256:       row["ARFSHA256"],
-		LaterFailure:    row["LaterFailure"],
-		command:         fleet.CommandID(row["ExecutionId"]),
-		isScan:          true,
+		InstanceId:       fleet.NodeID(row["node_id"]),
+		Name:             row["node"],
+		Profile:          row["Profile"],
+		Reason:           cmp.Or(row["Unknown"], row["Stale"]),
+		Passed:           number("PassedCount"),
+		Failed:           number("FailedCount"),
+		Manual:           number("ManualCount"),
+		NotApplicable:    number("NotApplicableCount"),
+		Content:          row["Content"],
+		ContentSHA256:    row["ContentSHA256"],
+		ResultFile:       row["ResultFile"],
+		ResultSHA256:     row["ResultSHA256"],
+		Tailoring:        row["Tailoring"],
+		TailoringSHA256:  row["TailoringSHA256"],
+		TailoringChanges: row["TailoringChanges"],
+		ARFFile:          row["ARFFile"],
+		ARFSHA256:        row["ARFSHA256"],
+		LaterFailure:     row["LaterFailure"],
+		command:          fleet.CommandID(row["ExecutionId"]),
+		isScan:           true,
 	}
 	if row["ended"] != "" {
 		s.Scanned = time.Unix(int64(number("ended")), 0).UTC()
@@ -174,6 +180,9 @@ func (p *Policy) Assess(ctx context.Context, api *client.Client, sel Selection) 
 	a.Scans = addUnknownHosts(a.Scans, result.Unknown)
 	if len(p.Groups) > 0 {
 		a.applyGroups(sel.Profile)
+	}
+	if len(sel.Hosts) == 0 && !api.Limited() {
+		a.EmptyGroups = a.findEmptyGroups(sel.Profile)
 	}
 	for i := range a.Scans {
 		a.Scans[i].Status = statusOf(&a.Scans[i])
@@ -230,6 +239,16 @@ func (a *Assessment) Members(g *Group) (names []string) {
 	return names
 }
 
+func (a *Assessment) findEmptyGroups(profile string) (names []string) {
+	for i := range a.Policy.Groups {
+		g := &a.Policy.Groups[i]
+		if (profile == "" || scap.SameID(g.Profile, profile)) && len(a.Members(g)) == 0 {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
 // addUnknownHosts merges the voters' list of hosts whose data is missing or stale into the summaries.
 // It sets the Reason of their summaries, and appends one for each host that has none.
 func addUnknownHosts(all []Summary, unknown []fleet.UnknownFacts) []Summary {
@@ -280,7 +299,7 @@ func (a *Assessment) applyGroups(profile string) {
 		for i := range a.Policy.Groups {
 			g := &a.Policy.Groups[i]
 			if (profile == "" || scap.SameID(g.Profile, profile)) && g.Labels.Match(h.labels) {
-				scans = requireScan(scans, g)
+				scans = requireScan(scans, g, a.Policy.Conflict(g, h.labels))
 			}
 		}
 
@@ -293,8 +312,8 @@ func (a *Assessment) applyGroups(profile string) {
 }
 
 // requireScan makes one of a host's summaries stand for the scan that a group requires. A host
-// without scans has a single summary without a profile.
-func requireScan(scans []Summary, g *Group) []Summary {
+// without scans has a single summary without a profile. conflict is the result of Policy.Conflict.
+func requireScan(scans []Summary, g *Group, conflict string) []Summary {
 	profile := strings.ToLower(scap.ShortID(g.Profile))
 	i := slices.IndexFunc(scans, func(s Summary) bool { return s.Profile == profile || s.Profile == "" })
 	if i < 0 {
@@ -305,6 +324,7 @@ func requireScan(scans []Summary, g *Group) []Summary {
 	s := &scans[i]
 	s.Profile = profile
 	s.Group = cmp.Or(s.Group, g.Name)
+	s.Reason = cmp.Or(conflict, s.Reason)
 	if s.isScan && s.Reason == "" && (s.Content != g.Content || s.Tailoring != g.Tailoring) {
 		s.Reason = fmt.Sprintf("scanned with %s, but the group %s has %s: run fleet hardening scan",
 			DescribeFiles(s.Content, s.Tailoring), g.Name, DescribeFiles(g.Content, g.Tailoring))

@@ -155,6 +155,14 @@ func Rules(ctx context.Context, api *client.Client, sel Selection, all bool) (*f
 		return nil, err
 	}
 
+	if len(policy.Groups) > 0 {
+		a, err := policy.Assess(ctx, api, sel)
+		if err != nil {
+			return nil, err
+		}
+		table.Unknown = slices.DeleteFunc(table.Unknown, func(u fleet.UnknownFacts) bool { return slices.Contains(a.Ungrouped, u.Name) })
+	}
+
 	table.Columns = []string{"Rule", "Result", "Severity", "Hosts", "Profile", "Title", "Accepted", "Names", "Detail"}
 	table.Rows = [][]any{}
 	for _, r := range results {

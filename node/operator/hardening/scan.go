@@ -6,6 +6,7 @@ package hardening
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"fleet/node/operator/stores"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/scap"
+	"fleet/node/system/digestfile"
 )
 
 // Scan is a request to scan hosts, or to remove their results.
@@ -79,6 +81,22 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 		}
 	}
 	return nil
+}
+
+// LocalDifferences warns about files in the current directory that differ from the stored ones of the
+// same name, which the scan uses. The user has probably edited them.
+func (s *Scan) LocalDifferences(ctx context.Context, api *client.Client) (warnings []string) {
+	for _, name := range []string{s.Content, s.Tailoring} {
+		local, err := digestfile.Identify(name)
+		if err != nil {
+			continue // there is usually no such file
+		}
+		if stored, err := findContent(ctx, api, name); err == nil && stored != nil && stored.SHA256 != local.SHA256 {
+			warnings = append(warnings, fmt.Sprintf("the scan uses the stored %[1]s, which differs from the local file; "+
+				"replace it with: fleet hardening content put %[1]s", name))
+		}
+	}
+	return warnings
 }
 
 // input is a file that a scan needs.

@@ -31,6 +31,7 @@ type ScapSummary struct {
 	ARFFile            string    `help:"OpenSCAP's ARF report on the host, with what each check found" trailing:"true"`
 	ARFSHA256          string    `help:"checksum of that report" trailing:"true"`
 	LaterFailure       string    `help:"why a later scan failed, and left these results in place" trailing:"true"`
+	TailoringChanges   string    `help:"the rules that the tailoring file leaves out, and the values that it sets" trailing:"true"`
 }
 
 // ScapResult is a row of the inventory type Fleet:ScapResult.

@@ -94,7 +94,12 @@ func findProfile(file string, ids []string, name string) (string, error) {
 
 // walk calls visit for each element that visit has not consumed.
 func walk(r io.Reader, visit func(*xml.Decoder, *xml.StartElement) error) error {
-	in := xml.NewDecoder(bufio.NewReader(bounded.Reader(r, MaxFile)))
+	text := bufio.NewReader(bounded.Reader(r, MaxFile))
+	if mark, err := text.Peek(2); err == nil && (string(mark) == "\xff\xfe" || string(mark) == "\xfe\xff") {
+		return errors.New("it is in UTF-16; save it as UTF-8")
+	}
+
+	in := xml.NewDecoder(text)
 	for {
 		token, err := in.Token()
 		if start, ok := token.(xml.StartElement); ok {

@@ -6,11 +6,14 @@ package scap
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
@@ -24,7 +27,7 @@ type Tailoring struct {
 	Profiles []string // full IDs
 
 	extends map[string]string   // the base of each profile, or ""
-	needs   map[string][]string // the IDs of the items that each profile selects or changes
+	changes map[string][]change // of each profile
 }
 
 // IsTailoring reports whether r starts like a tailoring file.
@@ -39,12 +42,49 @@ func IsTailoring(r io.Reader) bool {
 
 // tailoredProfile is a Profile element of a tailoring file.
 type tailoredProfile struct {
-	ID      string `xml:"id,attr"`
-	Extends string `xml:"extends,attr"`
-	Changes []struct {
-		IDRef    string `xml:"idref,attr"`
-		Selected string `xml:"selected,attr"`
-	} `xml:",any"`
+	ID      string     `xml:"id,attr"`
+	Extends string     `xml:"extends,attr"`
+	Others  []xml.Attr `xml:",any,attr"`
+	Changes []change   `xml:",any"`
+}
+
+// A change is an element of a profile. Those with an IDRef select a rule, or set a value.
+type change struct {
+	XMLName  xml.Name
+	IDRef    string `xml:"idref,attr"`
+	Selected string `xml:"selected,attr"`
+	Selector string `xml:"selector,attr"`
+	Value    string `xml:",chardata"`
+}
+
+func (c *change) deselects() bool { return c.Selected == "false" || c.Selected == "0" }
+
+// What XCCDF 1.2 allows in a profile.
+var (
+	profileAttributes = []string{"prohibitChanges", "abstract", "note-tag", "Id", "base"}
+	profileElements   = []string{
+		"status", "dc-status", "version", "title", "description", "reference", "platform", "metadata", "signature",
+		"select", "set-value", "set-complex-value", "refine-value", "refine-rule",
+	}
+)
+
+// checkSpelling finds the typing mistakes that oscap would reject only during a scan.
+func (p *tailoredProfile) checkSpelling() error {
+	for _, a := range p.Others {
+		isNamespace := a.Name.Space == "xmlns" || a.Name.Local == "xmlns"
+		if !isNamespace && !slices.Contains(profileAttributes, a.Name.Local) {
+			return fmt.Errorf("a profile has the unknown attribute %.40q", a.Name.Local)
+		}
+	}
+	for _, c := range p.Changes {
+		switch name := c.XMLName.Local; {
+		case !slices.Contains(profileElements, name):
+			return fmt.Errorf("a profile has the unknown element %.40q", name)
+		case name == "select" && !slices.Contains([]string{"true", "false", "1", "0"}, c.Selected):
+			return fmt.Errorf("%.120s has selected=%.20q instead of true or false", ShortID(c.IDRef), c.Selected)
+		}
+	}
+	return nil
 }
 
 // ParseTailoring reads a tailoring file.
@@ -64,8 +104,8 @@ func ParseTailoring(r io.Reader) (*Tailoring, error) {
 }
 
 func decodeTailoring(text []byte) (*Tailoring, error) {
-	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		return nil, errors.New("it is in UTF-16; save it as UTF-8")
+	if rest := bytes.TrimLeft(text, " \t\r\n"); len(rest) < len(text) && bytes.HasPrefix(rest, []byte("<?xml")) {
+		return nil, errors.New("it has blank space before <?xml")
 	}
 
 	var profiles []tailoredProfile
@@ -93,7 +133,7 @@ func decodeTailoring(text []byte) (*Tailoring, error) {
 		return nil, fmt.Errorf("it has more than %d profiles", maxProfiles)
 	}
 
-	t := &Tailoring{extends: map[string]string{}, needs: map[string][]string{}}
+	t := &Tailoring{extends: map[string]string{}, changes: map[string][]change{}}
 	for i := range profiles {
 		if err := t.add(&profiles[i]); err != nil {
 			return nil, err
@@ -110,15 +150,13 @@ func (t *Tailoring) add(p *tailoredProfile) error {
 		return fmt.Errorf("it has the profile %s twice", ShortID(p.ID))
 	}
 
+	if err := p.checkSpelling(); err != nil {
+		return err
+	}
+
 	t.Profiles = append(t.Profiles, p.ID)
 	t.extends[p.ID] = p.Extends
-	for _, change := range p.Changes {
-		// A rule that no longer exists may stay deselected, because it would not run either way.
-		deselects := change.Selected == "false" || change.Selected == "0"
-		if change.IDRef != "" && !deselects {
-			t.needs[p.ID] = append(t.needs[p.ID], change.IDRef)
-		}
-	}
+	t.changes[p.ID] = slices.DeleteFunc(p.Changes, func(c change) bool { return c.IDRef == "" })
 	return nil
 }
 
@@ -144,17 +182,68 @@ func (t *Tailoring) CheckAgainst(content io.Reader, profile string) error {
 	return nil
 }
 
-// references returns the IDs that a profile needs from the content, also through its bases in t.
-func (t *Tailoring) references(profile string) (ids []string) {
+// resolve returns the content's profile on which a profile is based, or "", and the changes to it in the
+// order in which they apply.
+func (t *Tailoring) resolve(profile string) (base string, changes []change) {
 	visited := map[string]bool{}
 	for profile != "" {
-		base, isOwn := t.extends[profile]
+		parent, isOwn := t.extends[profile]
 		if !isOwn || visited[profile] { // a profile can have the ID of its base in the content
-			return append(ids, profile)
+			break
 		}
 		visited[profile] = true
-		ids = append(ids, t.needs[profile]...)
-		profile = base
+		changes = slices.Concat(t.changes[profile], changes)
+		profile = parent
+	}
+	return profile, changes
+}
+
+// references returns the IDs that a profile needs from the content.
+func (t *Tailoring) references(profile string) (ids []string) {
+	base, changes := t.resolve(profile)
+	for _, c := range changes {
+		if !c.deselects() { // a rule that no longer exists would not run either way
+			ids = append(ids, c.IDRef)
+		}
+	}
+	if base != "" {
+		ids = append(ids, base)
 	}
 	return ids
+}
+
+// Describe tells an auditor how a profile differs from its base. The rules that it adds are not listed:
+// they are in the results.
+func (t *Tailoring) Describe(profile string) string {
+	base, changes := t.resolve(profile)
+	leftOut, values := map[string]bool{}, map[string]string{}
+	for _, c := range changes {
+		switch id := ShortID(c.IDRef); c.XMLName.Local {
+		case "select":
+			leftOut[id] = c.deselects()
+		case "set-value", "refine-value":
+			values[id] = cmp.Or(c.Selector, strings.TrimSpace(c.Value))
+		}
+	}
+	maps.DeleteFunc(leftOut, func(_ string, isLeftOut bool) bool { return !isLeftOut })
+
+	var settings []string
+	for _, id := range slices.Sorted(maps.Keys(values)) {
+		settings = append(settings, id+"="+values[id])
+	}
+	return fmt.Sprintf("based on %s; rules or groups left out: %s; values set: %s",
+		cmp.Or(ShortID(base), "no profile"), countAndList(slices.Sorted(maps.Keys(leftOut))), countAndList(settings))
+}
+
+// countAndList shortens long lists, so that two fit in a value of the inventory.
+func countAndList(items []string) string {
+	const maxBytes = 1900
+	if len(items) == 0 {
+		return "0"
+	}
+	list := strings.Join(items, ", ")
+	if len(list) > maxBytes {
+		list = strings.ToValidUTF8(list[:maxBytes], "") + "..."
+	}
+	return fmt.Sprintf("%d (%s)", len(items), list)
 }

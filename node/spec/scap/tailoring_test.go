@@ -43,6 +43,11 @@ func TestBadTailoring(t *testing.T) {
 		clean + clean:         "more than one root element",
 		dataStream(t):         `its root element is "data-stream-collection"`,
 		"\xff\xfe<\x00":       "save it as UTF-8",
+		"\n" + clean:          "blank space before <?xml",
+
+		strings.Replace(clean, "extends=", "extend=", 1):              `unknown attribute "extend"`,
+		strings.Replace(clean, "xccdf:select ", "xccdf:selected ", 1): `unknown element "selected"`,
+		strings.Replace(clean, `"true"`, `"True"`, 1):                 `exists has selected="True"`,
 
 		strings.Replace(clean, "</xccdf:title>", "</title>", 1):  "line 7",
 		strings.Replace(clean, "profile_relaxed", "profile_", 1): "a profile has an invalid name",
@@ -69,6 +74,25 @@ func TestTailoringMustFitTheContent(t *testing.T) {
 	testcheck.Error(t, check("rule_exists", "rule_exsits"), fleet.Invalid, "refers to xccdf_test_rule_exsits, which the content lacks")
 	testcheck.Error(t, check("profile_Base", "profile_Bsae"), fleet.Invalid, "xccdf_test_profile_Bsae")
 	testcheck.Error(t, check("<xccdf:title>", `<xccdf:set-value idref="typo">1</xccdf:set-value><xccdf:title>`), fleet.Invalid, "typo")
+}
+
+// A later change wins, and a profile includes the changes of its base in the same file.
+func TestDescribeTailoring(t *testing.T) {
+	tailoring, err := ParseTailoring(strings.NewReader(strings.Replace(tailoringFile(t), "</xccdf:Tailoring>", `
+		<xccdf:Profile id="child" extends="xccdf_test_profile_relaxed">
+			<xccdf:select idref="xccdf_test_rule_retired" selected="true"/>
+			<xccdf:set-value idref="minlen"> 8 </xccdf:set-value>
+		</xccdf:Profile></xccdf:Tailoring>`, 1)))
+	testcheck.NoError(t, err)
+
+	for profile, want := range map[string]string{
+		relaxed: "based on Base; rules or groups left out: 2 (private, retired); values set: 0",
+		"child": "based on Base; rules or groups left out: 1 (private); values set: 1 (minlen=8)",
+	} {
+		if got := tailoring.Describe(profile); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestFindTailoredProfile(t *testing.T) {

@@ -8,9 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
-
 	"fleet/node/lib/bounded"
+	"fleet/node/lib/datafile"
 )
 
 // Paths of snapd.
@@ -69,7 +68,6 @@ func List(root string) (all []Snap) {
 		current := filepath.Join(root, mountDir(root), name, "current")
 		s.Revision, _ = os.Readlink(current) //nolint:errcheck // a disabled snap has none
 
-		const maxMetadata = 1 << 20
 		if text, err := bounded.ReadFile(filepath.Join(current, "meta/snap.yaml"), maxMetadata); err == nil {
 			s.readMetadata(text)
 		}
@@ -78,32 +76,29 @@ func List(root string) (all []Snap) {
 	return all
 }
 
-// verbatim is a YAML scalar as it was written, so that the version 1.10 does not become 1.1.
-type verbatim string
-
-func (v *verbatim) UnmarshalYAML(text []byte) error {
-	var value any
-	if err := yaml.Unmarshal(text, &value); err != nil {
-		return err
-	}
-	if s, isString := value.(string); isString {
-		*v = verbatim(s)
-	} else if words := strings.Fields(string(text)); len(words) > 0 {
-		*v = verbatim(words[0]) // a comment may follow
-	}
-	return nil
-}
+// maxMetadata limits snap.yaml, in bytes.
+const maxMetadata = 1 << 20
 
 // readMetadata sets the fields that come from snap.yaml, unless that is invalid.
 func (s *Snap) readMetadata(text []byte) {
-	var metadata struct {
-		Version       verbatim `yaml:"version"`
-		Summary       string   `yaml:"summary"`
-		Type          string   `yaml:"type"`
-		Architectures []string `yaml:"architectures"`
+	root, err := datafile.Parse(text, datafile.Options{MaxSize: maxMetadata})
+	if err != nil {
+		return
 	}
-	if yaml.Unmarshal(text, &metadata) == nil {
-		s.Version, s.Summary, s.Type = string(metadata.Version), metadata.Summary, metadata.Type
-		s.Architecture = strings.Join(metadata.Architectures, ",")
+	for _, field := range root.Pairs {
+		switch field.Key {
+		case "version":
+			s.Version = field.Value.Text
+		case "summary":
+			s.Summary = field.Value.Text
+		case "type":
+			s.Type = field.Value.Text
+		case "architectures":
+			var names []string
+			for _, item := range field.Value.Items {
+				names = append(names, item.Text)
+			}
+			s.Architecture = strings.Join(names, ",")
+		}
 	}
 }

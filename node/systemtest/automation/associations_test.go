@@ -109,6 +109,21 @@ func TestBadAssociationStopsAtTheCanary(t *testing.T) {
 	})
 }
 
+// The canary loses power just before a change, so it still counts as online. The rollout gives up on
+// it, and the next attempt has another canary.
+func TestRolloutReplacesCanaryThatLostPower(t *testing.T) {
+	t.Parallel()
+	withState(t, 1, 2, sim.Options{}, func(f *stateFleet) {
+		f.activate("a", everyHost("a 1", sim.Nightly))
+		time.Sleep(time.Minute) // a new leader skips no host
+
+		f.Net.Isolate(f.Hosts["n2"])
+		f.associate("a", everyHost("a 2", sim.Nightly))
+		f.Await(20*time.Second, "another canary starts", func() bool { return f.count("n3", "a 2") == 1 })
+		f.Await(3*sim.RunTime, "the version becomes active", func() bool { return f.store().Rollouts("a").Active.Version == 2 })
+	})
+}
+
 // A change of a parameter that an association reads is rolled out like a new version, so a bad value
 // reaches only the canary.
 func TestParameterChangeGoesThroughCanaries(t *testing.T) {
