@@ -43,7 +43,6 @@ const cutTests: { [N in Call]?: { [Field in keyof Result<N>]?: CutTest<Result<N>
   "commands.list": { Commands: hasMore },
   "cves.list": { Vulnerabilities: (page) => page.Unknowns > 0 },
   "cves.show": { Findings: (detail, length) => length < detail.Total || detail.Unknowns > 0 },
-  "hardening.rules": { Rows: hasMore },
   "host.find": { Hosts: belowTotal },
   "patch.changes": { Changes: atLimit },
   "patch.commands": { Commands: atLimit },
