@@ -189,7 +189,7 @@ func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch)
 		only = append(only, req.Host)
 	}
 	const includePassed = false
-	found, err := hardening.Rules(ctx, c.api, hardening.Selection{Profile: req.Profile, Hosts: only}, includePassed)
+	found, err := hardening.Rules(ctx, c.api, req.Profile, includePassed, only)
 	if err != nil {
 		return r, err
 	}

@@ -123,7 +123,7 @@ func (s *hardenedSystem) personalAccount() {
 	s.fleet("exec", "--credential", "pat.credential", s.name, "--", "sh", "-c", "id -un").OK().Has("pat")
 
 	// A session gets the same umask as a login through PAM.
-	umask := s.sh("su pat -c umask").OK().Stdout
+	umask := s.sh("su kim -c umask").OK().Stdout
 	s.fleet("exec", "--credential", "pat.credential", s.name, "--", "sh", "-c", "umask").OK().Has("^" + umask)
 }
 

@@ -164,7 +164,7 @@ func hardeningRules(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	r, err := hardening.Rules(c.Context, api, selection, opt.Passed.Get(c))
+	r, err := hardening.Rules(c.Context, api, selection.Profile, opt.Passed.Get(c), selection.Hosts)
 	if err != nil {
 		return err
 	}

@@ -154,6 +154,15 @@ func Assess(ctx context.Context, api *client.Client, sel Selection) (*Assessment
 	return policy.Assess(ctx, api, sel)
 }
 
+// Summaries returns only the scans that Assess finds.
+func Summaries(ctx context.Context, api *client.Client, profile string, hosts []fleet.NodeID) ([]Summary, error) {
+	a, err := Assess(ctx, api, Selection{Profile: profile, Hosts: hosts})
+	if err != nil {
+		return nil, err
+	}
+	return a.Scans, nil
+}
+
 // Assess is like the function Assess, for a policy that was already read.
 func (p *Policy) Assess(ctx context.Context, api *client.Client, sel Selection) (_ *Assessment, err error) {
 	a := &Assessment{Scans: []Summary{}, Policy: p}

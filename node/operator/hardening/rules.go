@@ -142,7 +142,8 @@ func worstFirst(a, b RuleResult) int {
 }
 
 // Rules returns a table of the rules that did not pass, or of all rules, with a row for each result.
-func Rules(ctx context.Context, api *client.Client, sel Selection, all bool) (*fleet.QueryInventoryResult, error) {
+func Rules(ctx context.Context, api *client.Client, profile string, all bool, hosts []fleet.NodeID) (*fleet.QueryInventoryResult, error) {
+	sel := Selection{Profile: profile, Hosts: hosts}
 	if err := checkVoters(ctx, api); err != nil {
 		return nil, err
 	}
