@@ -194,9 +194,9 @@ for n in ${TARGETS:-100 200}; do
 				case $what in
 				clush) got=$(median clush -w "target[1-$n]" -f 64 -o "-F $dir/ssh_config" hostname) ;;
 				clush-warm) # the warm-up opens a connection to each target, and ControlPersist keeps it
-					warm="-F $dir/ssh_config -o ControlMaster=auto -o ControlPersist=$limit -o ControlPath=$dir/%n.control"
-					got=$(median clush -w "target[1-$n]" -f 64 -o "$warm" hostname)
-					for target in $list; do ssh -F "$dir/ssh_config" -S "$dir/$target.control" -O exit "$target" 2>/dev/null || true; done
+					printf '  %s\n' "ControlMaster auto" "ControlPersist $limit" "ControlPath $dir/%n.control" >>"$dir/ssh_config"
+					got=$(median clush -w "target[1-$n]" -f 64 -o "-F $dir/ssh_config" hostname)
+					for target in $list; do ssh -F "$dir/ssh_config" -O exit "$target" 2>/dev/null || true; done
 					;;
 				pdsh) got=$(PDSH_SSH_ARGS="-F $dir/ssh_config %h" median pdsh -R ssh -f 64 -w "target[1-$n]" hostname) ;;
 				*)

@@ -165,7 +165,11 @@ func TestYearAheadAndReset(t *testing.T) {
 		f.ChangeQuorum(c, f.PlanGrowth(c, 3))
 		f.Await(time.Minute, "three voters", f.VotersAre(voters...))
 		f.Crash("n1")
-		f.AwaitLeaderOtherThan("n1")
+		successor := f.Nodes[f.AwaitLeaderOtherThan("n1")].Voter()
+		f.Await(time.Minute, "the new leader to compare its clock, and accept entries", func() bool {
+			_, err := successor.Propose(t.Context(), &entry.Retire{Stamp: successor.Stamp().UnixNano()})
+			return err == nil
+		})
 		early.wantDead(f, "under a new leader")
 		f.Start("n1")
 
