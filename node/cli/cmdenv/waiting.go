@@ -67,20 +67,28 @@ func (l *waitLog) notify(id fleet.CommandID, awaited []run.Awaited) {
 	isFirst := l.explained == "" || (l.env.ErrTTY && l.explained != id)
 	l.explained = id
 	for _, group := range awaited {
-		if group.Cause == run.CauseOffline {
-			group.Names = slices.DeleteFunc(group.Names, func(name string) bool { return slices.Contains(l.offline, name) })
-			l.offline = append(l.offline, group.Names...)
+		switch {
+		case group.Cause == run.CauseOffline:
+			l.sayNewlyOffline(group)
+		case isFirst:
+			l.say(group)
 		}
-
-		isNews := group.Cause == run.CauseOffline && len(group.Names) > 0
-		if !isNews && (!isFirst || group.Cause == run.CauseOffline) {
-			continue
-		}
-		if l.env.ErrTTY {
-			fmt.Fprint(l.env.Err, "\r\x1b[K") // erase a progress line, which is drawn again below the text
-		}
-		l.env.Say(WaitText(group, l.now()))
 	}
+}
+
+func (l *waitLog) sayNewlyOffline(group run.Awaited) {
+	group.Names = slices.DeleteFunc(group.Names, func(name string) bool { return slices.Contains(l.offline, name) })
+	if len(group.Names) > 0 {
+		l.offline = append(l.offline, group.Names...)
+		l.say(group)
+	}
+}
+
+func (l *waitLog) say(group run.Awaited) {
+	if l.env.ErrTTY {
+		fmt.Fprint(l.env.Err, "\r\x1b[K") // erase a progress line, which is drawn again below the text
+	}
+	l.env.Say(WaitText(group, l.now()))
 }
 
 // WaitText describes a wait, such as "waiting for web2: not reached yet; until 12:02:00 at most (2m)".
