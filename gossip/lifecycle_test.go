@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
 )
@@ -545,7 +546,7 @@ func TestOverTransport(t *testing.T) {
 }
 
 func TestRejoinTiming(t *testing.T) {
-	p := rejoinBackoff{first: time.Second, steady: 30 * time.Second, next: time.Second}
+	p := rejoinBackoff{sleep.Backoff{First: time.Second, Max: 30 * time.Second}}
 	got := []time.Duration{}
 	for _, complete := range []bool{false, false, false, false, false, false, false, true, false} {
 		got = append(got, p.nextDelay(complete, 0.5))

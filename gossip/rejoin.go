@@ -9,6 +9,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 // Timing of the rejoin loop, which contacts registered hosts that are missing from gossip.
@@ -37,20 +39,18 @@ const (
 // rejoinBackoff computes the delay between rejoin rounds. The caller supplies the randomness
 // as roll, between 0 and 1.
 type rejoinBackoff struct {
-	first, steady time.Duration
-	next          time.Duration
+	sleep.Backoff // Max is also the steady interval
 }
 
 // nextDelay returns the delay before the next round: the steady interval if no host is missing,
 // and otherwise an exponential backoff. Jitter of ±25% keeps hosts that failed together from
 // retrying together.
 func (b *rejoinBackoff) nextDelay(complete bool, roll float64) time.Duration {
-	pause := b.steady
+	pause := b.Max
 	if complete {
-		b.next = b.first
+		b.Reset()
 	} else {
-		pause = b.next
-		b.next = min(2*b.next, b.steady)
+		pause = b.Next()
 	}
 	return time.Duration(float64(pause) * (0.75 + roll/2))
 }
@@ -77,11 +77,10 @@ func startDelay(n int, roll float64) time.Duration {
 
 // rejoin runs the rounds until ctx is done.
 func (r *Ring) rejoin(ctx context.Context) {
-	backoff := rejoinBackoff{first: rejoinFirst, steady: rejoinSteady}
+	backoff := rejoinBackoff{sleep.Backoff{First: rejoinFirst, Max: rejoinSteady}}
 	if r.cfg.Fast {
-		backoff = rejoinBackoff{first: fastFirst, steady: fastSteady}
+		backoff = rejoinBackoff{sleep.Backoff{First: fastFirst, Max: fastSteady}}
 	}
-	backoff.next = backoff.first
 
 	unsettledAt := time.Now() // when the last settling period began
 	wait := startDelay(len(r.cfg.Seeds()), rand.Float64())
@@ -103,9 +102,9 @@ func (r *Ring) rejoin(ctx context.Context) {
 			timer.Stop()
 			if time.Since(unsettledAt) >= settling {
 				unsettledAt = time.Now()
-				backoff.next = backoff.first
+				backoff.Reset()
 				spread := startDelay(len(r.cfg.Seeds()), rand.Float64())
-				due = unsettledAt.Add(backoff.first + spread)
+				due = unsettledAt.Add(backoff.First + spread)
 			}
 			continue
 		case <-timer.C:

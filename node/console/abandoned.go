@@ -38,7 +38,8 @@ func (l *loginTable) abandonLocked(s *session) {
 // endLogin ends a person's login once nothing depends on it. If ctx ends first, the login is left to expire.
 func (s *sharedState) endLogin(ctx context.Context, p *person) {
 	api := p.user.live
-	for pause := firstEndPause; ; pause = min(2*pause, longestEndPause) {
+	backoff := sleep.Backoff{First: firstEndPause, Max: longestEndPause}
+	for {
 		ended, err := logins.EndIfUnused(ctx, api, p.user.login.allKeys())
 		api.Close() // holds no connection during the pause
 
@@ -50,7 +51,7 @@ func (s *sharedState) endLogin(ctx context.Context, p *person) {
 			s.logf("cannot end the login of %s yet: %s", p.name, err)
 		}
 
-		if !sleep.For(ctx, pause) {
+		if !backoff.Wait(ctx) {
 			return
 		}
 	}

@@ -21,7 +21,7 @@ const (
 )
 
 func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) error {
-	pause := firstPause
+	backoff := sleep.Backoff{First: firstPause, Max: longPause}
 	for {
 		raw, err := t.cfg.Listener.Accept()
 		if err != nil {
@@ -29,13 +29,12 @@ func (t *Transport) acceptLoop(ctx context.Context, handshakes *sync.WaitGroup) 
 				return nil
 			}
 			t.cfg.Logger.Error("accept failed", "err", err)
-			if !sleep.For(ctx, pause) {
+			if !backoff.Wait(ctx) {
 				return nil
 			}
-			pause = min(2*pause, longPause)
 			continue
 		}
-		pause = firstPause
+		backoff.Reset()
 
 		slot := t.limits.reserveSlot(raw.RemoteAddr())
 		if slot == nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 )
 
 // Raft sends the commit index to followers with the next entry, or after Timing.Commit if
@@ -40,7 +41,9 @@ func (q *Quorum) notifyCommits() {
 			return
 		}
 
-		<-time.After(commitNotifyDelay)
+		if !sleep.For(q.ctx, commitNotifyDelay) {
+			return
+		}
 		if q.proposals.Load() > 0 {
 			continue // the pending proposal will signal again
 		}

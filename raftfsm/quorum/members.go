@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 )
 
 // Server is one host of Raft's configuration.
@@ -120,7 +121,9 @@ func (q *Quorum) Outside(id fleet.NodeID) bool {
 		if q.raft.CommitIndex() >= last {
 			return q.readyTerm() == term // another leader could have replaced those entries
 		}
-		<-time.After(outsidePoll)
+		if !sleep.For(q.ctx, outsidePoll) {
+			break
+		}
 	}
 	return false
 }

@@ -26,6 +26,7 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/transport"
 )
@@ -80,6 +81,7 @@ type hostSample struct {
 // Run searches for the voters while the quorum is unreachable, and immediately after this
 // host's address changes. A quorum member also runs a round every announceInterval.
 func (vs *Search) Run(ctx context.Context) error {
+	backoff := sleep.Backoff{First: 2 * seekEvery, Max: seekMaxBackoff} // while the quorum is out of reach
 	pause := seekEvery
 	var lastRound time.Time
 	for {
@@ -95,6 +97,7 @@ func (vs *Search) Run(ctx context.Context) error {
 			return nil
 		case <-vs.cfg.Addresses.SeekRequests():
 			pause = seekEvery
+			backoff.Reset()
 			sample = hostSample{size: announceHosts}
 		case <-changed:
 			lastRound = time.Time{} // there may be new voters, so an announcement is due
@@ -102,13 +105,15 @@ func (vs *Search) Run(ctx context.Context) error {
 		case <-time.After(jitteredPause):
 			switch {
 			case !vs.reachesQuorum():
-				pause = min(2*pause, seekMaxBackoff)
+				pause = backoff.Next()
 				sample = hostSample{size: trustexchange.AskHosts}
 			case vs.announcementDue(lastRound):
 				pause = seekEvery
+				backoff.Reset()
 				sample = hostSample{size: seekConcurrency, strandedOnly: true}
 			default:
 				pause = seekEvery
+				backoff.Reset()
 				continue
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/trust/ops"
 )
 
@@ -109,7 +110,7 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 		req:      req,
 		each:     each,
 		at:       watchPosition{since: cmp.Or(req.Since, now), seen: map[string]bool{}},
-		backoff:  firstBackoff,
+		backoff:  newBackoff(),
 		lastGood: time.Now(),
 	}
 
@@ -129,7 +130,7 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 			return err
 		}
 
-		r.backoff, err = c.awaitReconnect(ctx, err, r.backoff)
+		err = c.awaitReconnect(ctx, err, r.backoff)
 		if err != nil {
 			return err
 		}
@@ -146,7 +147,7 @@ type eventReader struct {
 	missing eventGap
 	at      watchPosition
 
-	backoff  time.Duration
+	backoff  *sleep.Backoff
 	lastGood time.Time // monotonic time, not fleet time
 }
 
@@ -179,7 +180,7 @@ func (r *eventReader) receive(received *EventBatch) error {
 		return r.failed
 	}
 	r.req.Next = batch.Next
-	r.backoff = firstBackoff
+	r.backoff.Reset()
 	r.lastGood = time.Now()
 
 	if batch != received {

@@ -23,7 +23,7 @@ type skipKey struct{}
 // voter reported that it has no quorum, each other address is tried within noQuorumTimeout, and
 // that report is returned if none responds.
 func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
-	backoff := firstBackoff
+	backoff := newBackoff()
 	history := retryHistory{noQuorumAt: map[string]bool{}}
 
 	for {
@@ -52,10 +52,9 @@ func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byt
 		if !retryable(err) || ctx.Err() != nil {
 			return nil, history.bestErr
 		}
-		if !c.awaitRetry(ctx, err, backoff) {
+		if !c.awaitRetry(ctx, err, backoff.Next()) {
 			return nil, history.bestErr
 		}
-		backoff = min(2*backoff, longestBackoff)
 	}
 }
 
@@ -127,3 +126,5 @@ func retryable(err error) bool {
 	}
 	return false
 }
+
+func newBackoff() *sleep.Backoff { return &sleep.Backoff{First: firstBackoff, Max: longestBackoff} }

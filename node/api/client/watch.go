@@ -45,7 +45,7 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		seen:     map[fleet.NodeID]fleet.InvocationEvent{},
 		offsets:  map[fleet.NodeID]fleet.OutputPlace{},
 	}
-	backoff := firstBackoff
+	backoff := newBackoff()
 	lastGood := time.Now() // monotonic time, not fleet time
 
 	for {
@@ -73,12 +73,12 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		// A watch can last for hours, so the timeout limits only the time without a working stream.
 		if events > 0 {
 			lastGood = time.Now()
-			backoff = firstBackoff
+			backoff.Reset()
 		}
 		if time.Since(lastGood) > c.opts.Timeout {
 			return err
 		}
-		backoff, err = c.awaitReconnect(ctx, err, backoff)
+		err = c.awaitReconnect(ctx, err, backoff)
 		if err != nil {
 			return err
 		}
@@ -138,19 +138,18 @@ func (p *watchProgress) recordState(inv *fleet.InvocationEvent) {
 	}
 }
 
-// awaitReconnect waits after a stream broke with the error why, and returns the next backoff. It
-// moves on to another host, unless this one is only throttling.
-func (c *Client) awaitReconnect(ctx context.Context, why error, backoff time.Duration) (time.Duration, error) {
-	if after := fleet.RetryAfterOf(why); after > 0 {
-		backoff = max(backoff, after)
-	} else {
+// awaitReconnect waits after a stream broke with the error why. It moves on to another host,
+// unless this one is only throttling.
+func (c *Client) awaitReconnect(ctx context.Context, why error, backoff *sleep.Backoff) error {
+	retryAfter := fleet.RetryAfterOf(why)
+	if retryAfter <= 0 {
 		c.rotateAddress()
 	}
 
-	if !sleep.For(ctx, backoff) {
-		return 0, context.Cause(ctx)
+	if !sleep.For(ctx, max(backoff.Next(), retryAfter)) {
+		return context.Cause(ctx)
 	}
-	return min(2*backoff, longestBackoff), nil
+	return nil
 }
 
 // cancelWhenIdle returns a timer that cancels a stream, unless it is reset within streamIdleTimeout.

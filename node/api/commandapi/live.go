@@ -222,7 +222,7 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 		sleep.For(ctx, newestAfter)
 	}
 
-	backoff := minPullBackoff
+	backoff := sleep.Backoff{First: minPullBackoff, Max: maxPullBackoff}
 	for ctx.Err() == nil {
 		resp, err := l.readOutput(ctx, r, piece.Next)
 		switch {
@@ -233,11 +233,10 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 			piece.Older = true
 			return l.send(piece, nil, nil)
 		case err != nil:
-			sleep.For(ctx, backoff)
-			backoff = min(2*backoff, maxPullBackoff)
+			backoff.Wait(ctx)
 			continue
 		}
-		backoff = minPullBackoff
+		backoff.Reset()
 
 		if err := l.forwardOutput(r.node(), resp, piece); err != nil {
 			return err

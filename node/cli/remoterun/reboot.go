@@ -98,7 +98,8 @@ const reasonInterval = 10 * time.Second
 // a new reason, and none for a pending host.
 func (v *viewer) explainReboot(ctx context.Context) {
 	reported := map[string]string{} // the last reason printed, by host ID
-	for pause := explainAfter; sleep.For(ctx, pause); pause = min(2*pause, reasonInterval) {
+	backoff := sleep.Backoff{First: explainAfter, Max: reasonInterval}
+	for backoff.Wait(ctx) {
 		v.screen.Lock()
 		idle := v.env.Now().Sub(v.lastEvent) >= explainAfter
 		v.screen.Unlock()

@@ -119,7 +119,7 @@ func (m *Maintainer) retryFlush(ctx context.Context) {
 // maintain fills and trims the trail periodically, after a snapshot, and when Complete asks.
 func (m *Maintainer) maintain(ctx context.Context) {
 	store := m.host.Store()
-	retry := fillRetry
+	backoff := sleep.Backoff{First: fillRetry, Max: maintainEvery}
 	var request chan []fleet.NodeID // set if a call of Complete waits for this pass
 	for ctx.Err() == nil {
 		// Installing a snapshot replaces the state store, and may leave new gaps.
@@ -135,10 +135,9 @@ func (m *Maintainer) maintain(ctx context.Context) {
 		// Try again sooner, with backoff, while unreachable voters may have missing lines.
 		pause := maintainEvery
 		if len(missed) == 0 {
-			retry = fillRetry
+			backoff.Reset()
 		} else {
-			pause = retry
-			retry = min(2*retry, maintainEvery)
+			pause = backoff.Next()
 		}
 		if request != nil {
 			request <- missed

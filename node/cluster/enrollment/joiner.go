@@ -79,7 +79,8 @@ var errBusy error = fleet.Errorf(fleet.Unavailable, "the host closed the connect
 func (j *joiner) askWithRetry(ctx context.Context, addresses []string, onBusy func()) (*quorumReply, error) {
 	until := time.Now().Add(busyFor)
 	wasBusy := false
-	for wait := minBusyBackoff; ; wait = min(2*wait, maxBusyBackoff) {
+	backoff := sleep.Backoff{First: minBusyBackoff, Max: maxBusyBackoff}
+	for retries := 0; ; retries++ {
 		reply, err := j.ask(ctx, addresses)
 		wasBusy = wasBusy || errors.Is(err, errBusy)
 		if !wasBusy || !isTransient(reply, err) {
@@ -90,11 +91,10 @@ func (j *joiner) askWithRetry(ctx context.Context, addresses []string, onBusy fu
 			return reply, err
 		}
 
-		firstRetry := wait == minBusyBackoff
-		if firstRetry && onBusy != nil {
+		if retries == 0 && onBusy != nil {
 			onBusy()
 		}
-		jittered := time.Duration(float64(wait) * (0.5 + rand.Float64()))
+		jittered := time.Duration(float64(backoff.Next()) * (0.5 + rand.Float64()))
 		if !sleep.For(ctx, min(left, jittered)) {
 			return &quorumReply{}, errInterrupted(ctx)
 		}

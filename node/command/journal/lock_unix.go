@@ -7,6 +7,8 @@ import (
 	"os"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 // lock takes an exclusive lock on f, or fails after lockTimeout. The lock belongs to the open
@@ -19,7 +21,7 @@ func lock(f *os.File) error {
 		if err == nil || !errors.Is(err, syscall.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err
 		}
-		<-time.After(lockTimeout / 20)
+		sleep.Uninterruptibly(lockTimeout / 20)
 	}
 }
 

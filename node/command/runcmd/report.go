@@ -42,11 +42,7 @@ var ErrLeftFleet = errors.New("this host is no longer in the fleet")
 // backoff returns the delay before attempt tries+1 of a report. chance (0 to 1) scales it from
 // half to the full delay, so that hosts that lost contact together do not retry together.
 func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
-	const maxDoubledTries = 7 // later attempts are at the maximum anyway, and the shift would eventually overflow
-	d := maxBackoff
-	if tries <= maxDoubledTries {
-		d = min(maxBackoff, firstBackoff<<(tries-1))
-	}
+	d := sleep.Backoff{First: firstBackoff, Max: maxBackoff}.After(tries - 1)
 	switch kind {
 	case fleet.Denied, fleet.Invalid, fleet.NotFound, fleet.TooLarge:
 		if tries > quickDenials {

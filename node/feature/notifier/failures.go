@@ -99,8 +99,7 @@ func (w *worker) mayStillFillGap() bool {
 
 // retryPause returns the backoff with jitter, or the longer pause that the sink requested. failure can be nil.
 func (w *worker) retryPause(failure *sinks.Error) time.Duration {
-	doublings := min(w.attempts, 20)                    // prevents an overflow
-	pause := min((minBackoff<<doublings)/4, maxBackoff) // minBackoff after the second attempt
+	pause := sleep.Backoff{First: minBackoff, Max: maxBackoff}.After(w.attempts - 2) // the second attempt is not delayed
 	pause -= rand.N(pause / 4)
 	if w.attempts == 1 {
 		pause = 0

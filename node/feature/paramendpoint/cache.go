@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 )
 
@@ -184,17 +185,16 @@ func (c *paramCache) requestWithRetries() (*rpc.GrantedResponse, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), firstFetchTimeout)
 	defer cancel()
 
-	for pause := firstPause; ; pause *= 2 {
+	backoff := sleep.Backoff{First: firstPause, Max: firstFetchTimeout}
+	for {
 		resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
 		if fleet.KindOf(err) != fleet.Unavailable || ctx.Err() != nil {
 			return resp, err
 		}
 
-		withJitter := pause/2 + rand.N(pause)
-		select {
-		case <-ctx.Done():
+		pause := backoff.Next()
+		if withJitter := pause/2 + rand.N(pause); !sleep.For(ctx, withJitter) {
 			return resp, err
-		case <-time.After(withJitter):
 		}
 	}
 }

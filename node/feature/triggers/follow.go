@@ -38,15 +38,15 @@ type candidate struct {
 	event events.Event
 	run   *engine.Triggered
 
-	err   error // of the last attempt
-	pause time.Duration
-	retry time.Time
+	err      error // of the last attempt
+	failures int
+	retry    time.Time
 }
 
 // backOff schedules the next attempt.
 func (c *candidate) backOff() {
-	c.pause = min(max(2*c.pause, minRetry), maxRetry)
-	c.retry = time.Now().Add(c.pause)
+	c.retry = time.Now().Add(sleep.Backoff{First: minRetry, Max: maxRetry}.After(c.failures))
+	c.failures++
 }
 
 // follower is the leader's progress through the audit trail during one term. It is not a Raft follower.

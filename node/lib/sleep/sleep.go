@@ -1,4 +1,4 @@
-// Package sleep provides a sleep that a context can interrupt.
+// Package sleep provides a sleep that a context can interrupt, and the growing pauses between retries.
 package sleep
 
 import (
@@ -15,3 +15,7 @@ func For(ctx context.Context, d time.Duration) bool {
 		return false
 	}
 }
+
+// Uninterruptibly sleeps for d. It is for polling the kernel in code that must finish even during a
+// shutdown, such as killing a process.
+func Uninterruptibly(d time.Duration) { time.Sleep(d) }

@@ -163,7 +163,8 @@ func ExplainWait(ctx context.Context, api *client.Client, id fleet.CommandID) (s
 	ctx, cancel := context.WithCancel(ctx)
 	var explaining sync.WaitGroup
 	explaining.Go(func() {
-		for pause := notices.After; sleep.For(ctx, pause); pause = min(2*pause, slowestNotice) {
+		backoff := sleep.Backoff{First: notices.After, Max: slowestNotice}
+		for backoff.Wait(ctx) {
 			// The wait itself reports a lasting failure.
 			if awaited, err := FindAwaited(ctx, api, id); err == nil && len(awaited) > 0 && ctx.Err() == nil {
 				notices.Notify(id, awaited)

@@ -88,9 +88,10 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 	for _, row := range query.Texts(reports) {
 		rows[fleet.NodeID(row[columnNodeID])] = row
 	}
-	staleReasons := map[fleet.NodeID]string{}
+	unknown := map[fleet.NodeID]fleet.UnknownFacts{}
 	for _, u := range reports.Unknown {
-		staleReasons[u.InstanceId] = cmp.Or(u.Problem, "the host has no current inventory report")
+		u.Problem = cmp.Or(u.Problem, "the host has no current inventory report")
+		unknown[u.InstanceId] = u
 	}
 
 	hosts := []HostRecording{}
@@ -112,7 +113,7 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 			}
 		}
 		if selected {
-			h.setStatus(rows[n.InstanceId], staleReasons[n.InstanceId])
+			h.setStatus(rows[n.InstanceId], unknown[n.InstanceId])
 			hosts = append(hosts, h)
 		}
 	}
@@ -121,7 +122,7 @@ func assessRecording(policies []*RecordingPolicy, nodes []fleet.NodeView, report
 
 // setStatus fills in h from the host's row of recordingQuery, which is nil if it has none.
 // staleReason is why that row is not current, or empty if it is.
-func (h *HostRecording) setStatus(row []string, staleReason string) {
+func (h *HostRecording) setStatus(row []string, unknown fleet.UnknownFacts) {
 	var on, required bool
 	if len(row) == recordingColumns {
 		on = row[columnRecording] == "1"
@@ -133,14 +134,14 @@ func (h *HostRecording) setStatus(row []string, staleReason string) {
 
 	// An offline host keeps its last status, unless its policies have changed since.
 	confirmed := row != nil && slices.Equal(h.Policies, h.Expected)
-	stale := h.online && staleReason != ""
+	stale := h.online && unknown.Problem != ""
 	switch {
 	case !h.online && !confirmed:
 		h.Status, h.Reason = RecordingUnknown, "the host is offline"
-	case stale && fleet.AgentLacksTable.In(staleReason):
+	case stale && unknown.Has(fleet.AgentLacksTable):
 		h.Status, h.Reason = RecordingNeedsUpgrade, "the agent ignores recording policies: only its fleet.yaml can turn on recording"
 	case stale || row == nil:
-		h.Status, h.Reason = RecordingUnknown, staleReason
+		h.Status, h.Reason = RecordingUnknown, unknown.Problem
 	case !confirmed:
 		h.Status, h.Reason = RecordingPending, "the host has not confirmed the current policies"
 	case on:
@@ -159,7 +160,8 @@ func (h *HostRecording) setStatus(row []string, staleReason string) {
 // AwaitRecording returns the state of a policy's hosts once the online ones have confirmed it, or after wait.
 func AwaitRecording(ctx context.Context, api *client.Client, policy string, wait time.Duration) ([]HostRecording, error) {
 	began := time.Now()
-	for pause := 100 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := sleep.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+	for {
 		hosts, err := RecordingStatus(ctx, api, fleet.DescribeNodesRequest{}, policy)
 		if err != nil {
 			return nil, err
@@ -171,7 +173,7 @@ func AwaitRecording(ctx context.Context, api *client.Client, policy string, wait
 		if !waiting || time.Since(began) >= wait {
 			return hosts, nil
 		}
-		if !sleep.For(ctx, pause) {
+		if !backoff.Wait(ctx) {
 			return hosts, nil
 		}
 	}

@@ -150,7 +150,8 @@ func (r Reader) Await(ctx context.Context, id fleet.CommandID, limit time.Durati
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	for pause := 100 * time.Millisecond; sleep.For(ctx, pause); pause = min(2*pause, 2*time.Second) {
+	backoff := sleep.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}
+	for backoff.Wait(ctx) {
 		s, err := r.Find(ctx, string(id), true)
 		if err == nil && ready(s) {
 			return s

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 // removeTimeout bounds the wait for the kernel to release an empty group.
@@ -86,7 +88,7 @@ func (g *group) make(l Limits) (err error) {
 		if err = g.makeOnce(l); !isGroupRemovedError(err) {
 			break
 		}
-		<-time.After(time.Millisecond)
+		sleep.Uninterruptibly(time.Millisecond)
 	}
 	return err
 }
@@ -252,7 +254,7 @@ func (g *group) removeSoon() bool {
 		if time.Now().After(deadline) || g.alive() {
 			return false
 		}
-		<-time.After(time.Millisecond)
+		sleep.Uninterruptibly(time.Millisecond)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 // freezeTimeout bounds the wait for a group to freeze. Freezing prevents forks during a kill.
@@ -95,7 +97,7 @@ func (f *freezer) freeze(fsys files, dir string) {
 		if strings.Contains("\n"+string(status), "\n"+f.done) { // at the start of a line
 			return
 		}
-		<-time.After(time.Millisecond)
+		sleep.Uninterruptibly(time.Millisecond)
 	}
 }
 

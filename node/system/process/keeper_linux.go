@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 )
 
@@ -96,7 +97,7 @@ func (k kept) finish(r keptRecord) error {
 			_, _ = os.Stdout.WriteString("\n") // the agent may have exited
 			return err
 		}
-		<-time.After(time.Second)
+		sleep.Uninterruptibly(time.Second)
 	}
 }
 

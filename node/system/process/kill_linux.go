@@ -14,6 +14,8 @@ import (
 	"os"
 	"syscall"
 	"time"
+
+	"fleet/node/lib/sleep"
 )
 
 // settleTime is how long a tree must stay empty before it is considered gone. During exec, a
@@ -94,7 +96,8 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
 	deadline := time.Now().Add(timeout)
 	var emptySince time.Time // zero while the tree has members
-	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
+	backoff := sleep.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+	for {
 		// The deadline applies only while processes remain. An empty tree always gets its time to settle.
 		gone := len(t.members()) == 0 && isClosed(ended)
 		switch {
@@ -107,7 +110,7 @@ func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
 		case time.Since(emptySince) >= settleTime:
 			return true
 		}
-		<-time.After(wait)
+		sleep.Uninterruptibly(backoff.Next())
 	}
 }
 
