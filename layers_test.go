@@ -36,7 +36,7 @@ type group struct {
 // Those packages keep their import paths because external programs import them along with the
 // client.
 var groups = []group{
-	{"vocabulary", []string{"node/fleet", "node/ssm"}},
+	{"vocabulary", []string{"node/fleet", "node/ssm", "node/compat"}},
 	{"lib", []string{"node/lib/"}},
 	{"spec", []string{"node/spec/", "node/document"}},
 	{"trust", []string{"node/trust/", "node/identity", "node/secrets"}},
@@ -316,8 +316,21 @@ var rules = []rule{
 	{
 		name:  "nothing decides by the wording of a message",
 		check: checkWording,
-		bad:   []example{{"error", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), "denied")`), "use a fleet.Cause"}},
-		good:  []example{{"a value", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), path)`), ""}},
+		bad: []example{
+			{"literal", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), "denied")`), "use a fleet.Cause"},
+			{"constant", in("node/node.go", `import "strings"; const no = "x"; var _ = strings.HasPrefix(reason, no+": ")`), "use a fleet.Cause"},
+			{"imported constant", in("node/node.go", `import ("strings"; "fleet/node/fleet"); var _ = strings.HasSuffix(u.Problem, fleet.X)`), "use a"},
+			{"call", in("node/node.go", `import "strings"; var _, _ = strings.CutPrefix(e.Message, ErrX.Error())`), "use a fleet.Cause"},
+			{"comparison", in("node/node.go", `import "fleet/node/fleet"; var _ = row.Reason == fleet.ReasonOffline`), "use a fleet.Cause"},
+			{"code from text", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.HostBusy.In(row.Reason)`), "use the method Has"},
+			{"remark from text", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.ParsePatchRemark(text)`), "use the method Has"},
+		},
+		good: []example{
+			{"a value", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), path)`), ""},
+			{"a separator", in("node/node.go", `import "strings"; var _ = strings.Contains(reason, "; ")`), ""},
+			{"a cause", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.UnknownMethod.In(err)`), ""},
+			{"translation", in("node/compat/errors.go", `import "strings"; var _ = strings.Contains(message, "denied")`), ""},
+		},
 	},
 	{
 		name:  "operations are typed",
@@ -523,9 +536,11 @@ var rules = []rule{
 		check: checkSleep,
 		bad: []example{
 			{"sleep", in("node/peer/rpc/rpc.go", `import "time"; func f() { time.Sleep(1) }`), "time.Sleep"},
+			{"timer", in("node/peer/rpc/rpc.go", `import "time"; func f() { <-time.After(1) }`), "time.After"},
 		},
 		good: []example{
 			{"tests", in("node/peer/rpc/rpc_test.go", `import "time"; func f() { time.Sleep(1) }`), ""},
+			{"select", in("node/peer/rpc/rpc.go", `import "time"; func f() { select { case <-time.After(1): case <-done: } }`), ""},
 			{"another Sleep", in("node/peer/rpc/rpc.go", `func f(time struct{ Sleep func(int) }) { time.Sleep(1) }`), ""},
 		},
 	},
@@ -631,28 +646,6 @@ func checkFrontEnds(t tree) (findings []string) {
 				findings = append(findings, s.at(n)+": calls "+name+advice)
 			}
 		})
-	})
-	return findings
-}
-
-// foreignWording lists the code that may match error text, because the error comes from a
-// library, the OS or an earlier release and has no error code.
-var foreignWording = []string{
-	"node/api/client/builtin.go", "node/api/client/skew.go", "node/feature/oidc/request.go", "node/feature/upgrade/step.go",
-	"node/lib/datafile/scan.go", "node/operator/directory/conn.go", "node/system/com/com_windows.go",
-}
-
-func checkWording(t tree) (findings []string) {
-	matches := regexp.MustCompile(`^strings\.(Contains|HasPrefix|HasSuffix)\([\w.]*(Error\(\)|Message|[rR]eason|Problem), "\w`)
-	t.code(func(s *source) {
-		if slices.Contains(foreignWording, s.path) || strings.HasPrefix(s.dir, "scripts/") {
-			return
-		}
-		for n := range ast.Preorder(s.file) {
-			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) == 2 && matches.MatchString(types.ExprString(call)) {
-				findings = append(findings, s.at(n)+": use a fleet.Cause or a fleet.ReasonCode")
-			}
-		}
 	})
 	return findings
 }
@@ -1102,11 +1095,25 @@ func checkTestDetection(t tree) (findings []string) {
 
 func checkSleep(t tree) (findings []string) {
 	t.code(func(s *source) {
+		if s.dir == "node/lib/sleep" || strings.HasPrefix(s.dir, "scripts/lab") {
+			return
+		}
 		s.uses(func(n ast.Node, p, name string) {
 			if p == "time" && name == "Sleep" {
-				findings = append(findings, s.at(n)+": time.Sleep: wait for the condition, or for a timer and the context")
+				findings = append(findings, s.at(n)+": time.Sleep: wait for the condition, or use node/lib/sleep")
 			}
 		})
+
+		// In a select statement, a timer competes with other events.
+		for n := range ast.Preorder(s.file) {
+			block, ok := n.(*ast.BlockStmt)
+			for i := 0; ok && i < len(block.List); i++ {
+				statement, ok := block.List[i].(*ast.ExprStmt)
+				if ok && strings.HasPrefix(types.ExprString(statement.X), "<-time.After(") {
+					findings = append(findings, s.at(statement)+": <-time.After: wait for the condition, or use node/lib/sleep")
+				}
+			}
+		}
 	})
 	return findings
 }

@@ -331,6 +331,7 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,
 		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.TailLevel },
+		SignCodes:  func() bool { return n.fleetView.LastReply().Level >= entry.TrustLevel },
 	}
 	return receiver.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }

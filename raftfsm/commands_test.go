@@ -234,8 +234,8 @@ func TestExpireRecordsRefusals(t *testing.T) {
 	if r := rows[0].Reason; !strings.HasSuffix(r, "; its last answer: "+text) || strings.Contains(r, "not reached") || len(r) > entry.MaxReason {
 		t.Errorf("host 0 has the reason %q, want its last answer instead of \"not reached\", within %d bytes", r, entry.MaxReason)
 	}
-	wantSame(t, "reason of host 1, which accepted the command", rows[1].Reason, reasonNotReported)
-	wantSame(t, "reason of host 2, which never answered", rows[2].Reason, reasonNotDelivered)
+	wantSame(t, "reason of host 1, which accepted the command", rows[1].Reason, fleet.ReasonNotReported)
+	wantSame(t, "reason of host 2, which never answered", rows[2].Reason, fleet.ReasonNotDelivered)
 }
 
 // Pending targets time out after the start deadline, and a running one after the command expires. Both

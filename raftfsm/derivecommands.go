@@ -60,7 +60,7 @@ func (s *step) sendDerived(d *entry.Derived, step *fleet.ExecutionStep, sent *en
 	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
 		if _, offline := slices.BinarySearch(d.Offline, row.Index); offline {
 			row.State = fleet.Undeliverable
-			row.Reason = fleet.ReasonOffline
+			s.explain(&row, fleet.HostOffline, fleet.ReasonOffline)
 		}
 		return row
 	})

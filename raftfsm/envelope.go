@@ -95,6 +95,9 @@ func (s *snapshot) addToView(r *restorer, level uint32, included []string, table
 // downgrade returns a row without the parts that a lower feature level cannot read, if the view
 // cannot do without the row. It returns other rows unchanged.
 func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
+	if shard, ok := row.(*state.Shard); ok && level < entry.TrustLevel {
+		return withoutReasonCodes(shard), nil
+	}
 	if table == tableTrust || table == tableSigning {
 		t, err := identity.ParseTrust(row.(*bytesRow).Bytes, s.store.Fleet().Root)
 		if err != nil {

@@ -91,7 +91,7 @@ func requestLevel(row *state.Request) uint32 {
 	_, action, _ := strings.Cut(row.Object, "/") // a signal is stored as "EXECUTION-ID/ACTION"
 
 	switch {
-	case isCommand && (entry.NeedsQuotingLevel(row.Request) || entry.NamesOnOffline(row.Request)):
+	case isCommand && (entry.NamesCapabilities(row.Request) || entry.NamesOnOffline(row.Request)):
 		return entry.TrustLevel
 	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupFilesLevel(row.Request):
 		return entry.TrustLevel
@@ -122,7 +122,9 @@ func requestLevel(row *state.Request) uint32 {
 
 func executionLevel(row *state.Execution) uint32 {
 	switch {
-	case row.Tolerated:
+	case row.Tolerated, row.ReasonCode != "":
+		return entry.TrustLevel
+	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.ReasonCode != "" }):
 		return entry.TrustLevel
 	case row.LeftOut != nil:
 		return entry.CoverageLevel
@@ -184,4 +186,15 @@ func (s *snapshot) derivesNewerCommand(row any, level uint32) bool {
 	}
 	c := s.store.Command(fleet.CommandID(request.Object))
 	return c != nil && commandLevel(c) > level
+}
+
+// withoutReasonCodes returns a copy of a shard that older releases can read. Its signatures no longer
+// match, but a backup's view is only validated, never restored.
+func withoutReasonCodes(shard *state.Shard) *state.Shard {
+	older := *shard
+	older.Rows = slices.Clone(shard.Rows)
+	for i := range older.Rows {
+		older.Rows[i].ReasonCodes, older.Rows[i].PatchRemark = nil, nil
+	}
+	return &older
 }

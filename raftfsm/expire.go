@@ -17,25 +17,19 @@ import (
 
 // Reasons for invocations that the state machine finishes without a result from the host.
 const (
-	reasonCancelled    = "cancelled; the host was not reached, or did not answer, before the time to deliver was over"
-	reasonNotDelivered = fleet.ReasonNotDelivered
-	reasonNotTaken     = fleet.ReasonNotTaken
-	reasonNotReported  = fleet.ReasonNotReported
+	reasonCancelled = "cancelled; the host was not reached, or did not answer, before the time to deliver was over"
 
 	// These apply only with rate control. The last two are formats for a command that has exceeded
 	// MaxErrors, and the second of them also counts unresponsive hosts.
 	reasonNoTurn       = "its turn did not come before the time to begin was over"
 	reasonNotReleased  = "it was not begun: %d failed, more than MaxErrors %s"
 	reasonNotReleased2 = "it was not begun: %d failed or fell silent in their turn, more than MaxErrors %s"
-
-	reasonSilentReleased = fleet.ReasonSilentReleased
-	reasonSilentBegun    = fleet.ReasonSilentBegun
 )
 
 // unresponsive reports whether a released target timed out without reporting a result. The
 // command itself may have taken the host down.
 func unresponsive(row *fleet.Invocation) bool {
-	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
+	return row.Released != 0 && row.State == fleet.DeliveryTimedOut && row.Has(fleet.HostSilent)
 }
 
 // applyExpire times out invocations whose deadline, plus entry.Skew, has passed: the delivery
@@ -74,15 +68,20 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 	return changed.finish(), nil
 }
 
+type codedReason struct {
+	code fleet.ReasonCode
+	text string
+}
+
 // undeliveredReasons returns what the leader knows about why hosts have not accepted a command, by
 // target index: it never tried to reach them, or they refused.
-func undeliveredReasons(e *entry.Expire) map[uint32]string {
-	reasons := map[uint32]string{}
+func undeliveredReasons(e *entry.Expire) map[uint32]codedReason {
+	reasons := map[uint32]codedReason{}
 	for _, index := range e.NotAttempted {
-		reasons[index] = fleet.ReasonNotAttempted
+		reasons[index] = codedReason{fleet.HostNotAttempted, fleet.ReasonNotAttempted}
 	}
 	for _, refusal := range e.Said {
-		reasons[refusal.Index] = reasonNotTaken + refusal.Text
+		reasons[refusal.Index] = codedReason{fleet.HostDeclined, fleet.ReasonNotTaken + refusal.Text}
 	}
 	return reasons
 }
@@ -93,12 +92,13 @@ func (s *step) overdue(deadline int64) bool { return s.stamp > deadline+int64(en
 // timeOut returns the final result of an invocation that has missed its deadline, or false if
 // it has not. The command's delivery deadline must have passed. pendingReason is why the
 // host has not accepted the command, or empty if it was unreachable.
-func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason string) (fleet.Invocation, bool) {
+func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason codedReason) (fleet.Invocation, bool) {
 	const noExitCode = -1
 	end := fleet.Invocation{Index: row.Index, State: fleet.DeliveryTimedOut, Code: noExitCode}
 	switch {
 	case row.State == fleet.Pending:
-		end.Reason = cmp.Or(pendingReason, reasonNotDelivered)
+		why := cmp.Or(pendingReason, codedReason{fleet.HostNotReached, fleet.ReasonNotDelivered})
+		s.explain(&end, why.code, why.text)
 
 	case row.State == fleet.CancelPending:
 		// The command can no longer start on the host, so the cancel succeeded.
@@ -111,7 +111,7 @@ func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason st
 	case row.State.Holds() && s.overdue(c.FinishBy(row)):
 		// Holds means that the host may be running the command. A cancel may not have arrived in time,
 		// so report a timeout, not Cancelled.
-		end.Reason = missingResultReason(row)
+		s.explain(&end, fleet.HostSilent, missingResultReason(row))
 		end.Started = row.Started
 
 	default:
@@ -124,10 +124,10 @@ func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, pendingReason st
 func missingResultReason(row *fleet.Invocation) string {
 	switch {
 	case row.Released == 0: // no release time, so no rate control
-		return reasonNotReported
+		return fleet.ReasonNotReported
 	case row.State == fleet.Released:
-		return reasonSilentReleased
+		return fleet.ReasonSilentReleased
 	default:
-		return reasonSilentBegun
+		return fleet.ReasonSilentBegun
 	}
 }

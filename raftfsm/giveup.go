@@ -32,7 +32,7 @@ func (s *step) giveUpOn(c *fleet.Command, targets []uint32) (any, error) {
 		rows := slices.Clone(s.Shard(c.ID, shard))
 		for _, index := range indexes {
 			if row := &rows[index%fleet.ShardSize]; c.MayGiveUp(row, s.stamp-int64(entry.Skew)) {
-				changed.move(row, givenUp(row))
+				changed.move(row, s.givenUp(row))
 			}
 		}
 		changed.put(shard, rows)
@@ -41,16 +41,18 @@ func (s *step) giveUpOn(c *fleet.Command, targets []uint32) (any, error) {
 }
 
 // givenUp returns the final row of a host that went offline.
-func givenUp(row *fleet.Invocation) fleet.Invocation {
+func (s *step) givenUp(row *fleet.Invocation) fleet.Invocation {
 	const noExitCode = -1
 	end := fleet.Invocation{Index: row.Index, Code: noExitCode, Started: row.Started}
 	switch {
 	case row.Released != 0:
-		end.State, end.Reason = fleet.DeliveryTimedOut, fleet.ReasonAbandoned
+		end.State = fleet.DeliveryTimedOut
+		s.explain(&end, fleet.HostAbandoned, fleet.ReasonAbandoned)
 	case row.State == fleet.CancelPending:
 		end.State, end.Reason = fleet.Cancelled, reasonCancelled
 	default:
-		end.State, end.Reason = fleet.Undeliverable, fleet.ReasonOffline
+		end.State = fleet.Undeliverable
+		s.explain(&end, fleet.HostOffline, fleet.ReasonOffline)
 	}
 	return end
 }

@@ -160,3 +160,11 @@ func adjustStateCount(c *fleet.Command, s fleet.InvocationState, by int) {
 	}
 	c.Counts[s] = uint32(int(c.Counts[s]) + by)
 }
+
+// explain gives a reason to a row that the state machine ends. Older voters do not store its code.
+func (s *step) explain(row *fleet.Invocation, code fleet.ReasonCode, reason string) {
+	row.Reason = reason
+	if code != "" && s.Features() >= entry.TrustLevel {
+		row.ReasonCodes = []fleet.ReasonCode{code}
+	}
+}

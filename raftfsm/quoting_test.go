@@ -13,7 +13,9 @@ import (
 func TestQuotingMarkerUnderARole(t *testing.T) {
 	narrow := rule("", policy.SendCommand)
 	narrow.Documents = []fleet.DocumentRule{{Name: "AWS-RunShellScript", SHA256: []string{digest(document)}}}
-	mark := func(r *entry.SendCommandV1) { r.Parameters = map[string][]string{policy.QuotingParameter: {"true"}} }
+	mark := func(r *entry.SendCommandV1) {
+		r.Parameters = map[string][]string{fleet.NeedsParameter: {string(fleet.CanQuote)}}
+	}
 
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})

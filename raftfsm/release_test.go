@@ -321,8 +321,8 @@ func TestUnresponsiveTargetsCountAsErrors(t *testing.T) {
 	w.must(&entry.Expire{Stamp: w.now, Command: c.ID, Attempt: 1})
 	w.wantStates("two fell silent", 1, dt, dt, dt, tm, tm, tm)
 	for i, want := range map[uint32]string{
-		1: reasonSilentBegun,
-		2: reasonSilentReleased,
+		1: fleet.ReasonSilentBegun,
+		2: fleet.ReasonSilentReleased,
 		3: "2 failed or fell silent in their turn, more than MaxErrors 1",
 	} {
 		if row := w.fsm.Store().Invocation(c.ID, i); !strings.Contains(row.Reason, want) {

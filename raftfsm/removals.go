@@ -136,10 +136,10 @@ func (s *step) finishRemovedTarget(c *fleet.Command, index uint32, r *fleet.Remo
 		// A Released target was allowed to start, and may have. It still ends as Undeliverable: a removal
 		// is deliberate, so it must not count toward MaxErrors and stop the command on other hosts.
 		final.State = fleet.Undeliverable
-		final.Reason = beforeStart
+		s.explain(&final, fleet.HostRemovedBefore, beforeStart)
 	case fleet.InProgress, fleet.CancelInProgress:
 		final.State = fleet.Interrupted
-		final.Reason = whileRunning
+		s.explain(&final, fleet.HostRemoved, whileRunning)
 	default:
 		return // it already has a final result
 	}

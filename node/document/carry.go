@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
 )
@@ -31,39 +32,24 @@ const (
 	// and no error.
 	StoredTypes = "FleetStoredTypes"
 
-	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values. Voters and
-	// hosts of that release reject it as an unknown parameter, and the name in their error tells
-	// the user to upgrade.
-	NeedsUpgrade = "FleetNeedsUpgrade"
+	// Needs lists the capabilities that a host must have; see fleet.RequireCapability.
+	Needs = fleet.NeedsParameter
 
-	// CheckNeedsUpgrade is the same for a check that release 0.3.0 would run for real, because a
-	// step lacks the input check. Only voters add it, from feature level 6.
-	CheckNeedsUpgrade = "FleetCheckNeedsUpgrade"
-
-	// PackageCheckNeedsUpgrade is the same for a check of a software package, which release 0.4.0
-	// would install. Clients add it, and voters do from feature level 7.
-	PackageCheckNeedsUpgrade = "FleetPackageCheckNeedsUpgrade"
-
-	// QuotingNeedsUpgrade marks a command with a value that release 0.5.0 would run as shell code; see
-	// commands.go. Clients add it, and voters do from feature level 8.
-	QuotingNeedsUpgrade = "FleetQuotingNeedsUpgrade"
-
-	// DryRunOnly makes a host resolve the command with ResolveDryRun. Release 0.4.0 rejects it too.
-	DryRunOnly = "FleetDryRunNeedsUpgrade"
+	// DryRunOnly makes a host resolve the command with ResolveDryRun.
+	DryRunOnly = compat.DryRunMarker
 
 	// Tunnels limits a session to forwarding connections; see policy.TunnelsParameter.
-	Tunnels = "FleetTunnelsNeedUpgrade"
+	Tunnels = compat.TunnelsMarker
 
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
 
-	// Hooks has an association's before, after and health scripts. A host of release 0.4.0 rejects
-	// it as an unknown parameter, and so never changes without being drained.
-	Hooks = "FleetHooksNeedUpgrade"
+	// Hooks has an association's before, after and health scripts.
+	Hooks = compat.HooksMarker
 
 	// ReleaseDrain names an association. The host runs no step of such a command. Instead, it forgets
 	// that the association has left it out of service.
-	ReleaseDrain = "FleetReleaseNeedsUpgrade"
+	ReleaseDrain = "FleetReleaseDrain"
 
 	// fromStep marks a set of parameters that a step passes to a nested document. References in
 	// those values were already expanded, so any that remain are literal text. The marker is never
@@ -71,11 +57,25 @@ const (
 	fromStep = "Fleet:FromStep"
 )
 
+// Reserved parameters that only make released voters and hosts reject a command. Later features use Needs.
+const (
+	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values.
+	NeedsUpgrade = compat.ValuesMarker
+
+	// CheckNeedsUpgrade marks a check that release 0.3.0 would run for real, because a step lacks the
+	// input check. Only voters add it, from feature level 6.
+	CheckNeedsUpgrade = compat.CheckMarker
+
+	// PackageCheckNeedsUpgrade marks a check of a software package, which release 0.4.0 would install.
+	// Clients add it, and voters do from feature level 7.
+	PackageCheckNeedsUpgrade = compat.PackageCheckMarker
+)
+
 // IsCarried reports whether a parameter name is reserved, so that callers cannot set it.
 func IsCarried(parameter string) bool {
 	switch parameter {
 	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
-		QuotingNeedsUpgrade, Tunnels, Association, Hooks, ReleaseDrain, fromStep:
+		Needs, Tunnels, Association, Hooks, ReleaseDrain, fromStep:
 		return true
 	}
 	return false
@@ -84,7 +84,7 @@ func IsCarried(parameter string) bool {
 // RefuseHostMarkers fails if the parameters of a task or step have a reserved name that changes how
 // a host runs d. The error is that of release 0.4.0, which does not know these names.
 func RefuseHostMarkers(d *Document, parameters map[string][]string) error {
-	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, QuotingNeedsUpgrade, ReleaseDrain} {
+	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, Needs, ReleaseDrain} {
 		if _, set := parameters[name]; set {
 			return d.unknownParameter(name)
 		}

@@ -10,7 +10,7 @@ package document
 //	SSM_Name='a; reboot'; echo "${SSM_Name}"   as it runs
 //
 // Release 0.5.0 pastes every value. A command stays as it is there if that is safe, so that an upgrade
-// does not rewrite cron jobs. Otherwise, QuotingNeedsUpgrade keeps it from running on that release.
+// does not rewrite cron jobs. Otherwise, fleet.CanQuote keeps it from running on that release.
 
 import (
 	"errors"

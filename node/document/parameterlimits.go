@@ -57,7 +57,7 @@ func (p *Parameter) checkText(s string) error {
 		if p.Interpolation == WithStored && strings.Contains(p.AllowedPattern, "fleet-secret") {
 			return fmt.Errorf("expected a reference to a secret, such as {{ssm-secure:NAME}}")
 		}
-		return fmt.Errorf("the value does not match %s", shorten(p.AllowedPattern, maxText))
+		return PatternError{p.AllowedPattern}
 	}
 	return nil
 }
@@ -72,4 +72,11 @@ func formatRange(low, high int) string {
 		return fmt.Sprintf("%d or more", low)
 	}
 	return fmt.Sprintf("%d to %d", low, high)
+}
+
+// A PatternError means that a value does not match the allowedPattern of its parameter.
+type PatternError struct{ Pattern string }
+
+func (e PatternError) Error() string {
+	return "the value does not match " + shorten(e.Pattern, maxText)
 }

@@ -61,6 +61,12 @@ func (p Precondition) Met(platform string) (met bool, problems []string) {
 	return met, problems
 }
 
+// ExcludesPlatform reports whether the precondition requires another operating system.
+func (p Precondition) ExcludesPlatform(platform string) bool {
+	met, _ := p.Met(platform)
+	return !met && slices.ContainsFunc(p["StringEquals"], func(a Argument) bool { return a.Initial == platformType })
+}
+
 // stringEqualsProblem returns why SSM rejects these arguments of StringEquals, or "". Either left
 // must be platformType, or an argument must have a parameter: otherwise the result would be constant.
 func stringEqualsProblem(left, right Argument) string {

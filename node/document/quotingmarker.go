@@ -34,7 +34,7 @@ func QuotedValues(d *Document, parameters map[string][]string) ([]QuotedValue, e
 	return quotedValues(d, parameters, CarriedBy(parameters))
 }
 
-// MarkQuoting returns a command's bound parameters, with QuotingNeedsUpgrade if it needs that. It fails
+// MarkQuoting returns a command's bound parameters, which require fleet.CanQuote if necessary. It fails
 // if a value is unsafe even on a host that quotes it.
 func MarkQuoting(d *Document, parameters map[string][]string) (map[string][]string, error) {
 	quoted, err := QuotedValues(d, parameters)
@@ -44,7 +44,7 @@ func MarkQuoting(d *Document, parameters map[string][]string) (map[string][]stri
 
 	marked := map[string][]string{}
 	maps.Copy(marked, parameters)
-	marked[QuotingNeedsUpgrade] = []string{"true"}
+	fleet.RequireCapability(marked, fleet.CanQuote)
 	return marked, nil
 }
 
@@ -52,7 +52,7 @@ func MarkQuoting(d *Document, parameters map[string][]string) (map[string][]stri
 // marker out on purpose. The parameters must have passed ExecutionSeconds.
 func RequireQuotingMarker(d *Document, parameters map[string][]string) error {
 	quoted, err := QuotedValues(d, parameters)
-	if err != nil || len(quoted) == 0 || len(parameters[QuotingNeedsUpgrade]) > 0 {
+	if err != nil || len(quoted) == 0 || slices.Contains(fleet.NeededCapabilities(parameters), fleet.CanQuote) {
 		return err
 	}
 	return fleet.CodeErrorf(fleet.Invalid, codeParameters, "a value contains shell syntax, which hosts before release 0.6.0 would run as code").

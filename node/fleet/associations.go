@@ -152,6 +152,8 @@ type AssociationView struct {
 	// These are the starts of the last rollouts, of any version, that had hosts to run on.
 	LastRollout           Instant `json:"LastRollout,omitzero"`
 	LastSuccessfulRollout Instant `json:"LastSuccessfulRollout,omitzero"`
+
+	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // NoCanary or ""; from release 0.6.0
 }
 
 // SyncCounts counts hosts by status.

@@ -26,6 +26,8 @@ type AuditProblem struct {
 
 	// Repairable is set if the voter found an intact copy of all lines of the file.
 	Repairable bool `msgpack:"r,omitempty" json:"Repairable,omitempty"`
+
+	Removed bool `msgpack:"-" json:"-"` // lines are missing, and the others are intact; set only where the file was checked
 }
 
 // AuditPeriod is a range of time. It includes Since and excludes Until; a zero time sets no limit.

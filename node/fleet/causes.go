@@ -3,7 +3,8 @@ package fleet
 import (
 	"errors"
 	"slices"
-	"strings"
+
+	"fleet/node/compat"
 )
 
 // A Cause identifies an error that a program acts on, so that its message is free to change.
@@ -31,31 +32,13 @@ const (
 	LeaseOutdated     Cause = "LeaseOutdated"     // a lease is suspended although its holder lost nothing
 	PackedUnsupported Cause = "PackedUnsupported" // some voters cannot read the packed hosts of a rollout
 	NewerObject       Cause = "NewerObject"       // this client cannot read an object that a newer release stored
+	MissingCapability Cause = "MissingCapability" // this host cannot do what a command needs
+	JournalTooShort   Cause = "JournalTooShort"   // a command is older than this host's journal
 
 	// Only release 0.2.0 has these.
 	GrantNeedsPath    Cause = "GrantNeedsPath"
 	OwnersUnsupported Cause = "OwnersUnsupported"
 )
-
-// releasedWording recognizes the errors of releases up to 0.3.0, which send no cause.
-// %s is the subject. A new cause needs no entry.
-var releasedWording = map[Cause][]string{
-	MissingPermission: {"may not %s"},
-	ReservedLabel:     {"ChangeAccessLabels"},
-	UnknownOperation:  {"there is no operation ", "the local socket has no "},
-	UnknownMethod:     {"no method "},
-	BadParameter:      {"parameter %s:"},
-	TooManyOfType:     {"the fleet has reached the limit of "},
-	VersionInUse:      {"would delete version"},
-	NoSuchVersion:     {"has no version"},
-	QueryFailed:       {"query: "},
-	QuerySyntax:       {"syntax error"},
-	SessionRevoked:    {"may no longer open sessions as", "may open no sessions any more as"},
-	SessionKilled:     {"the session was killed"},
-	PackedUnsupported: {`unknown key "PackedInstanceIds"`},
-	GrantNeedsPath:    {"it is for a path, which begins with /"},
-	OwnersUnsupported: {"or one that begins with fleet:"},
-}
 
 // For returns c qualified with the name that it concerns, as in "BadParameter:commands".
 func (c Cause) For(subject string) Cause { return c + ":" + Cause(subject) }
@@ -88,9 +71,5 @@ func (c Cause) In(err error) bool {
 		return has == c
 	}
 
-	// Older releases send no cause, so look for their wording.
-	name, subject, _ := strings.Cut(string(c), ":")
-	return slices.ContainsFunc(releasedWording[Cause(name)], func(text string) bool {
-		return strings.Contains(err.Error(), strings.Replace(text, "%s", subject, 1))
-	})
+	return compat.HasCause(err.Error(), string(c)) // older releases send no cause
 }

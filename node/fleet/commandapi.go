@@ -74,7 +74,9 @@ type InvocationEvent struct {
 	// Deadline is when a host that has started, or was released, times out; from release 0.6.0.
 	Deadline Instant `json:"Deadline,omitempty"`
 
-	// Voters translate Reason into these from release 0.5.0.
+	ReasonCodes []ReasonCode `json:"ReasonCodes,omitempty"` // from release 0.6.0; use Has
+
+	// Voters set these from release 0.5.0.
 	ReasonCode  ReasonCode   `json:"ReasonCode,omitempty"`  // see Code
 	PatchRemark *PatchRemark `json:"PatchRemark,omitempty"` // for a success of AWS-RunPatchBaseline that has a remark
 }

@@ -124,6 +124,8 @@ type ExecutionView struct {
 	Seconds int64  `json:"Seconds,omitempty"` // how long Lease lasts after the approval
 
 	Approval *ApprovalView `json:"Approval,omitempty"`
+
+	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // from release 0.6.0; use Has
 }
 
 // LenientStatus is Status, except that it is Success if everything that went wrong was tolerated.
@@ -169,6 +171,8 @@ type StepView struct {
 	Iteration int `json:"Iteration,omitempty"`
 
 	Offline *OfflineHosts `json:"Offline,omitempty"` // set while the step waits for offline hosts
+
+	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // from release 0.6.0; use Has
 }
 
 // OfflineHosts are the hosts that are offline and have not finished the command of a step.

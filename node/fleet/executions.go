@@ -53,9 +53,11 @@ type Execution struct {
 
 	Status ExecutionStatus `msgpack:"st"`
 	Reason string          `msgpack:"r,omitempty"`
-	Halted bool            `msgpack:"k,omitempty"` // if set, no more hosts may start
-	Steps  []ExecutionStep `msgpack:"p,omitempty"`
-	Hosts  HostOutcomes    `msgpack:"h"` // totals over all steps, set when the execution ends
+
+	ReasonCode ReasonCode      `msgpack:"rcd,omitempty"` // RunFrozen or ""; from feature level 8
+	Halted     bool            `msgpack:"k,omitempty"`   // if set, no more hosts may start
+	Steps      []ExecutionStep `msgpack:"p,omitempty"`
+	Hosts      HostOutcomes    `msgpack:"h"` // totals over all steps, set when the execution ends
 
 	// These are set in the rollout of an association.
 	Uses      []ExecutionUse `msgpack:"u,omitempty"`
@@ -162,6 +164,8 @@ type ExecutionStep struct {
 	Lock      *Lock `msgpack:"lk,omitempty"` // awaited while the step is open, and held from its success until the run ends
 
 	Asked string `msgpack:"as,omitempty"` // digest of the subject when the step asked for approval
+
+	ReasonCode ReasonCode `msgpack:"rcd,omitempty"` // from feature level 8; use Has
 }
 
 // SurvivesStop reports whether only a forced stop cancels the step.

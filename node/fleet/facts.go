@@ -74,4 +74,6 @@ type UnknownFacts struct {
 	// Current is true if the host is online and reporting, and is unknown only because
 	// its patch scan is missing, failed, inconclusive or stale.
 	Current bool `json:"Current,omitempty"`
+
+	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // from release 0.6.0; use Has
 }

@@ -19,6 +19,10 @@ type Invocation struct {
 	Signature  []byte          `msgpack:"g,omitempty"` // the host's signature over the result; empty if the quorum set the state
 	Decided    uint64          `msgpack:"x,omitempty"` // log index of the final state
 	Released   int64           `msgpack:"l,omitempty"` // when the target was released; 0 while it waits, or if the command is not staged
+
+	// These need feature level 8; use Has and Remark. Signature covers them.
+	ReasonCodes []ReasonCode `msgpack:"rc,omitempty"`
+	PatchRemark *PatchRemark `msgpack:"pr,omitempty"`
 }
 
 // ShardSize is how many invocations are sent and stored together.

@@ -1,46 +1,10 @@
 package fleet
 
-import "strings"
-
 // Labels that group redundant hosts.
 const (
 	ClusterLabel = "cluster"          // hosts with the same value are patched one at a time
 	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included
 )
-
-// PatchRemark is the parsed Reason text of a successful patch installation on one host. At
-// feature level 6, voters derive a run's result from that text, so the wording must not
-// change.
-type PatchRemark struct {
-	Canary    bool     `json:"Canary"`
-	Rebooted  bool     `json:"Rebooted"`
-	Unmatched []string `json:"Unmatched"` // InstallOverrideList patterns that matched nothing
-	Left      string   `json:"Left"`      // what remains to be done
-}
-
-const (
-	remarkCanary    = "canary; "
-	remarkRebooted  = "rebooted; "
-	remarkUnmatched = "nothing matches "
-	remarkLeft      = "not fully patched: "
-)
-
-// String returns the remark as the text of a Reason. ParsePatchRemark is its inverse.
-func (r PatchRemark) String() (text string) {
-	if r.Canary {
-		text = remarkCanary
-	}
-	if r.Rebooted {
-		text += remarkRebooted
-	}
-	if list := strings.Join(r.Unmatched, ","); list != "" { // a reason is limited to 256 bytes
-		text += remarkUnmatched + strings.ToValidUTF8(list[:min(len(list), 170)], "") + "; "
-	}
-	if r.Left != "" {
-		return text + remarkLeft + r.Left
-	}
-	return strings.TrimSuffix(text, "; ")
-}
 
 // PatchRunPart is the place of an installation command in a patch run that a client drives. The
 // zero value is a run of one command, without canaries. It requires feature level 7.

@@ -62,3 +62,28 @@ func TestResultCode(t *testing.T) {
 		}
 	}
 }
+
+func TestCodesOverruleText(t *testing.T) {
+	reworded := Invocation{Reason: "nothing to do here", ReasonCodes: []ReasonCode{NoStepRan}}
+	if !reworded.Has(NoStepRan) {
+		t.Errorf("%+v lacks the code %s", reworded, NoStepRan)
+	}
+
+	quoting := Invocation{Reason: ReasonNoStepRan, ReasonCodes: []ReasonCode{OutputCut}}
+	if quoting.Has(NoStepRan) {
+		t.Errorf("%+v has the code %s", quoting, NoStepRan)
+	}
+
+	released := Invocation{Reason: ReasonNoStepRan}
+	if !released.Has(NoStepRan) {
+		t.Errorf("%+v lacks the code %s", released, NoStepRan)
+	}
+}
+
+func TestSignedRemarkOverrulesText(t *testing.T) {
+	row := Invocation{Reason: "canary", PatchRemark: &PatchRemark{Left: "restart the machine", LeftCode: RebootPending}}
+
+	if got := row.Remark(); got.Canary || !got.AwaitsReboot() || got.HasSnapshotGap() {
+		t.Errorf("got %+v, want the signed remark", got)
+	}
+}

@@ -1,7 +1,10 @@
 package fleet
 
-// Reasons are stored in replicated state, signed by hosts, and compared by released clients.
-// These texts are therefore tokens: never reword them. Match them with a ReasonCode.
+// This file has the wording of reasons. Nothing in this release depends on it, because each reason
+// has a ReasonCode. But released clients compare these texts, and voters store them in replicated
+// state: see docs/internals/checklists.md before you change one.
+
+import "fleet/node/compat"
 
 // Reasons of targets that never started a command.
 const (
@@ -75,8 +78,8 @@ const (
 	ReasonOutputLost    = "no reachable host has its output"
 	ReasonBusy          = "the host is busy with other commands"
 	ReasonUnsupported   = "not supported by this version of fleet"
-	ReasonNewlyApproved = "a waiting update became approved on "
-	ReasonDrained       = "still drained: "
+	ReasonNewlyApproved = compat.NewlyApprovedPrefix
+	ReasonDrained       = compat.DrainedPrefix
 	ReasonStale         = "stale: "
 	ReasonNeedsReboot   = "needs a reboot"
 	ReasonSnapshotGap   = "incomplete snapshot: "

@@ -183,6 +183,8 @@ type CommandInvocation struct {
 	ServiceRole       string          `json:"ServiceRole,omitempty"`
 	TraceOutput       string          `json:"TraceOutput,omitempty"` // human-readable explanation of the outcome
 	CommandPlugins    []CommandPlugin `json:"CommandPlugins"`        // empty unless Details was asked for
+
+	ReasonCodes []string `json:"ReasonCodes,omitempty"` // a fleet extension: the codes of TraceOutput
 }
 
 // CommandPlugin is one step of a document on one node.

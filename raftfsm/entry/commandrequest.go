@@ -333,11 +333,11 @@ func (r *SendCommandV1) Permission() policy.Request {
 		need.Operation = policy.StartSession
 		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
-	if r.checksPackage() || r.needsQuoting() {
+	if r.checksPackage() || r.namesCapabilities() {
 		// fleet adds these markers itself, so the operator's role does not have to allow them.
 		need.Parameters = maps.Clone(r.Parameters)
 		delete(need.Parameters, policy.PackageCheckParameter)
-		delete(need.Parameters, policy.QuotingParameter)
+		delete(need.Parameters, fleet.NeedsParameter)
 	}
 	return need
 }
@@ -347,8 +347,8 @@ func (r *SendCommandV1) checksPackage() bool {
 	return marked
 }
 
-func (r *SendCommandV1) needsQuoting() bool {
-	_, marked := r.Parameters[policy.QuotingParameter]
+func (r *SendCommandV1) namesCapabilities() bool {
+	_, marked := r.Parameters[fleet.NeedsParameter]
 	return marked
 }
 
@@ -359,18 +359,18 @@ func NamesOnOffline(request []byte) bool {
 	return json.Unmarshal(request, &fields) == nil && fields.OnOffline != nil
 }
 
-// NeedsQuotingLevel reports whether an encoded SendCommandV1 has policy.QuotingParameter, which voters
+// NamesCapabilities reports whether an encoded SendCommandV1 has fleet.NeedsParameter, which voters
 // below TrustLevel treat as an ordinary parameter.
-func NeedsQuotingLevel(request []byte) bool {
+func NamesCapabilities(request []byte) bool {
 	var r SendCommandV1
-	return json.Unmarshal(request, &r) == nil && r.needsQuoting()
+	return json.Unmarshal(request, &r) == nil && r.namesCapabilities()
 }
 
-// PermissionAt is Permission for Apply. Below TrustLevel, the role must allow policy.QuotingParameter.
+// PermissionAt is Permission for Apply. Below TrustLevel, the role must allow fleet.NeedsParameter.
 func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
 	need := r.Permission()
-	if level < TrustLevel && r.needsQuoting() {
-		need.Parameters[policy.QuotingParameter] = r.Parameters[policy.QuotingParameter]
+	if level < TrustLevel && r.namesCapabilities() {
+		need.Parameters[fleet.NeedsParameter] = r.Parameters[fleet.NeedsParameter]
 	}
 	return need
 }

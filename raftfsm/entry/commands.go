@@ -143,6 +143,9 @@ func (e *Results) Check() error {
 		case r.Decided != 0 || r.Released != 0:
 			return fleet.Errorf(fleet.Invalid, "result row %d must not set Decided or Released", r.Index)
 		}
+		if err := fleet.CheckReasonCodes(r.ReasonCodes, r.PatchRemark); err != nil {
+			return fleet.Errorf(fleet.Invalid, "result row %d: %w", r.Index, err)
+		}
 	}
 	return nil
 }

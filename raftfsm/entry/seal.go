@@ -80,7 +80,7 @@ func ParseHistory(b []byte, c *fleet.Command) ([]fleet.Invocation, error) {
 	for i := range h.Rows {
 		r := &h.Rows[i]
 		final := r.State.Valid() && r.State.Final()
-		validReason := len(r.Reason) <= MaxReason && utf8.ValidString(r.Reason)
+		validReason := len(r.Reason) <= MaxReason && utf8.ValidString(r.Reason) && fleet.CheckReasonCodes(r.ReasonCodes, r.PatchRemark) == nil
 		if uint64(r.Index) != uint64(i) || !final || !validReason {
 			return corrupt("invocation %d is invalid or unfinished", i)
 		}

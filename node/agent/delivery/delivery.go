@@ -84,6 +84,7 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 		Hold:      d.isCloned,
 		Connected: d.connectionAge,
 		Silence:   d.silence,
+		Agent:     d.agentOf,
 		Apart:     d.cfg.Apart,
 		Tree:      d.tree(),
 		Keep:      d.cfg.Copies.Keep,
@@ -130,6 +131,19 @@ func (d *Delivery) silence(node fleet.NodeID) (silence time.Duration, connected 
 	link := d.cfg.Member.RPC.Downlink(node)
 	silence, _ = link.Check()
 	return silence, link.Exists()
+}
+
+// agentOf describes a host's agent as of its last heartbeat to this voter.
+func (d *Delivery) agentOf(node fleet.NodeID) (agent dispatch.Agent, known bool) {
+	if node == d.cfg.Self.ID() {
+		return dispatch.Agent{Version: d.cfg.Version, Capabilities: fleet.OwnCapabilities(), Current: true}, true
+	}
+	seen, known := d.cfg.Seen.Get(node)
+
+	// An upgraded agent opens a new connection, possibly before its first heartbeat arrives.
+	age, connected := d.connectionAge(node)
+	heardOnThisConnection := connected && d.cfg.Now().Sub(seen.LastSeen) <= age
+	return dispatch.Agent{Version: seen.Version, Capabilities: seen.Capabilities, Current: heardOnThisConnection}, known
 }
 
 // tree returns this leader's relay tree configuration.

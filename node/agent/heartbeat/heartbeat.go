@@ -127,6 +127,8 @@ func (hb *Sender) request(voter fleet.NodeID, member *raftmember.Member) *rpc.He
 		Unpacks:     true, // this release can read a packed host list
 		Level:       entry.MaxLevel,
 		Regular:     mayBeExcused,
+
+		Capabilities: fleet.OwnCapabilities(),
 	}
 
 	// While an upgrade can be rolled back, the host rejects the first change of the root key, which

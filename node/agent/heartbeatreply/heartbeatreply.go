@@ -103,6 +103,7 @@ func (r *Responder) Respond(
 		Warnings:     req.Warnings,
 		Keys:         req.Keys,
 		Associations: req.Assignments != nil,
+		Capabilities: req.Capabilities,
 	})
 	r.cfg.Seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
 	fetchingInventory := r.cfg.Puller.ObserveDigest(peer.Node, req.Inventory)

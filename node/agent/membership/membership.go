@@ -83,7 +83,7 @@ func (ms *Manager) Run(ctx context.Context) error {
 // leaveQuorum takes this host out of the quorum. It first hides the member from new
 // connections, then stops its components, and then retires its keys and log. The host keeps
 // running as a plain agent.
-func (ms *Manager) leaveQuorum(why string) error {
+func (ms *Manager) leaveQuorum(why quorumrole.Ending) error {
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
 
@@ -103,7 +103,7 @@ func (ms *Manager) leaveQuorum(why string) error {
 	trustInLog := m.Store().Trust()
 	wasRestored := trustInLog != nil && trustInLog.Epoch > quorumrole.FirstEpoch
 	if wasRestored && slices.Equal(trustInLog.VoterIDs(), []fleet.NodeID{ms.cfg.Self.ID()}) {
-		why = quorumrole.FencedText(ms.cfg.Self.Trust())
+		why = quorumrole.FencedBy(ms.cfg.Self.Trust())
 	}
 
 	ms.cfg.Voter.Store(nil)
@@ -115,7 +115,7 @@ func (ms *Manager) leaveQuorum(why string) error {
 
 // retireFenced retires the keys and log of a host whose quorum services could not start, provided
 // that trust.json no longer lists it as a voter.
-func (ms *Manager) retireFenced(why string) error {
+func (ms *Manager) retireFenced(why quorumrole.Ending) error {
 	if ms.cfg.Role.Fenced.Load() == nil || ms.cfg.Role.IsVoterBy(ms.cfg.Self.Trust()) {
 		return nil
 	}

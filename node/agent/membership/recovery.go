@@ -36,7 +36,7 @@ func (ms *Manager) RecoveredWithout() bool {
 	}
 
 	ms.cfg.Self.SetQuorumCert(nil)
-	if err := ms.cfg.Role.Retire(quorumrole.FencedText(after)); err != nil {
+	if err := ms.cfg.Role.Retire(quorumrole.FencedBy(after)); err != nil {
 		ms.cfg.Life.Fatal(err)
 	}
 	return true

@@ -44,14 +44,14 @@ type Config struct {
 type Role struct {
 	cfg Config
 
-	quorumEnd chan string                        // receives the reason to leave the quorum
+	quorumEnd chan Ending                        // receives the reason to leave the quorum
 	Retired   atomic.Pointer[enrollment.Retired] // nil unless this host has left the quorum
 	Fenced    atomic.Pointer[fleet.Warning]      // nil unless this host's Raft store was rejected
 }
 
 // New returns a Role.
 func New(cfg Config) *Role {
-	r := &Role{cfg: cfg, quorumEnd: make(chan string, 1)}
+	r := &Role{cfg: cfg, quorumEnd: make(chan Ending, 1)}
 	r.Retired.Store(cfg.Retired)
 	return r
 }
@@ -80,7 +80,7 @@ func (r *Role) FollowTrust(previous, next *identity.Trust) {
 
 	isVoter := next.IsVoter(r.cfg.Self.ID(), m.Key.Public())
 	if followsRecovery(previous, next) && !isVoter {
-		r.EndMember(m, FencedText(next))
+		r.EndMember(m, FencedBy(next))
 		return
 	}
 
@@ -105,11 +105,16 @@ func followsRecovery(previous, next *identity.Trust) bool {
 // FirstEpoch is the epoch of a fleet that was never recovered.
 const FirstEpoch = 1
 
-// FencedText returns the reason to leave the quorum after a forced recovery without this host.
-func FencedText(trust *identity.Trust) string {
-	return fmt.Sprintf(
-		fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost",
-		trust.Epoch)
+// An Ending is the reason why a host leaves the quorum.
+type Ending struct {
+	Message string
+	Fenced  bool // see enrollment.Retired
+}
+
+// FencedBy returns the Ending after a forced recovery without this host.
+func FencedBy(trust *identity.Trust) Ending {
+	const format = fleet.ReasonRecovered + " by force without this host, as epoch %d; changes that only the former voters had are lost"
+	return Ending{Message: fmt.Sprintf(format, trust.Epoch), Fenced: true}
 }
 
 // HandleRaftRemoval leaves the quorum if the leader reports that this host is no longer in the
@@ -126,14 +131,14 @@ func (r *Role) HandleRaftRemoval(m *raftmember.Member, voter fleet.NodeID, resp 
 	if r.cfg.Self.Trust().IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
 		return
 	}
-	r.EndMember(m, "an operator removed this host from the quorum")
+	r.EndMember(m, Ending{Message: "an operator removed this host from the quorum"})
 }
 
 // retireFencedStore retires a rejected Raft store once trust.json omits this host, so that the host
 // can be given a new one.
 func (r *Role) retireFencedStore(trust *identity.Trust) {
 	if r.Fenced.Load() != nil && !r.mayBeVoterBy(trust) {
-		r.askEnd("its Raft store was unusable, and trust.json no longer lists it as a voter")
+		r.askEnd(Ending{Message: "its Raft store was unusable, and trust.json no longer lists it as a voter"})
 	}
 }
 
@@ -145,15 +150,15 @@ func (r *Role) IsVoterBy(trust *identity.Trust) bool {
 }
 
 // EndRequests returns the channel that receives each reason to leave the quorum.
-func (r *Role) EndRequests() <-chan string { return r.quorumEnd }
+func (r *Role) EndRequests() <-chan Ending { return r.quorumEnd }
 
 // EndMember asks the reader of EndRequests to stop the quorum services.
-func (r *Role) EndMember(m *raftmember.Member, why string) {
+func (r *Role) EndMember(m *raftmember.Member, why Ending) {
 	m.Ending.Store(true)
 	r.askEnd(why)
 }
 
-func (r *Role) askEnd(why string) {
+func (r *Role) askEnd(why Ending) {
 	select {
 	case r.quorumEnd <- why:
 	default: // already requested
@@ -161,17 +166,17 @@ func (r *Role) askEnd(why string) {
 }
 
 // Retire sets this host's Raft log aside, deletes its quorum keys and records why.
-func (r *Role) Retire(why string) error {
+func (r *Role) Retire(why Ending) error {
 	retired := enrollment.Retired{
-		Message: why,
-		Fenced:  fleet.VoterFenced.In(why), // true for a reason from FencedText
+		Message: why.Message,
+		Fenced:  why.Fenced,
 		At:      fleet.InstantOf(r.cfg.Now().UnixNano()),
 	}
 	if err := r.cfg.Self.Dir().Retire(retired); err != nil {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}
 	r.Retired.Store(&retired)
-	r.cfg.Logger.Warn("this host is no longer a quorum member", "reason", why)
+	r.cfg.Logger.Warn("this host is no longer a quorum member", "reason", why.Message)
 	return nil
 }
 

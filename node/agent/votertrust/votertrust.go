@@ -283,6 +283,6 @@ func (p *Propagator) leaveIfSuperseded(committed *identity.Trust) {
 	held := p.cfg.Self.Trust()
 	superseded := held.Epoch > committed.Epoch || held.Rivals(committed)
 	if superseded && !p.cfg.Self.Votes() {
-		p.cfg.Role.EndMember(p.cfg.Member, quorumrole.FencedText(held))
+		p.cfg.Role.EndMember(p.cfg.Member, quorumrole.FencedBy(held))
 	}
 }

@@ -112,6 +112,9 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		view.Remedy = policy.TemplateRemedy(problem)
 		view.AutomationPaused = errors.Is(problem, engine.ErrPaused)
 	}
+	if errors.Is(problem, engine.ErrWaiting) {
+		view.ProblemCode = fleet.NoCanary
+	}
 	return view
 }
 

@@ -3,8 +3,8 @@ package client
 import (
 	"encoding/json"
 	"errors"
-	"strings"
 
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
@@ -33,14 +33,14 @@ func explainOldVoters(body []byte, err error) error {
 
 	// A request that an old release would run with wrong values carries this parameter on purpose,
 	// so that it is rejected instead.
-	if strings.Contains(rejected.Message, `the document has no parameter "`+document.NeedsUpgrade+`"`) {
+	if compat.RejectsParameter(rejected.Message, document.NeedsUpgrade) {
 		return newOldVotersError("InvalidParameters",
 			"this request needs a stored StringList, a secret without a leading /, or a value escaped in JSON or YAML text")
 	}
 
 	// Long host lists are sent in this field, which an old leader rejects as an unknown key.
 	// InvalidTarget comes from a leader that knows the field.
-	if strings.Contains(rejected.Message, "PackedInstanceIds") && rejected.Code != "InvalidTarget" {
+	if compat.RejectsPackedHosts(rejected.Message) && rejected.Code != "InvalidTarget" {
 		return fleet.Errorf(fleet.Invalid, "the voters run a release in which one command can list at most %d hosts", entry.MaxTargetNodes).
 			WithHint("select fewer hosts, or upgrade the voters: fleet upgrade --help")
 	}
@@ -63,15 +63,13 @@ func explainOldVoters(body []byte, err error) error {
 // lacksVersion reports whether a leader's message shows that it does not have doc, the requested
 // version of a built-in document. Such a leader validates req against version 1, if it has that.
 func lacksVersion(message string, req *ssm.SendCommandRequest, doc *document.Document) bool {
-	wrongDigest := strings.Contains(message, "the request asks for "+req.DocumentHash)
-	unknownDocument := strings.Contains(message, `there is no document "`+req.DocumentName+`"`)
-	if wrongDigest || unknownDocument {
+	if compat.RejectsDocument(message, req.DocumentName, req.DocumentHash) {
 		return true
 	}
 
 	// Only the parameters of doc count. Any other unknown parameter is a mistake in the request.
 	for name := range doc.Parameters {
-		if strings.Contains(message, `the document has no parameter "`+name+`"`) {
+		if compat.RejectsParameter(message, name) {
 			return true
 		}
 	}

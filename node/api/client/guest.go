@@ -22,6 +22,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -38,7 +39,7 @@ const (
 )
 
 // UnparsableGuestCall is how every release rejects a GuestCall with an unknown field.
-const UnparsableGuestCall = "cannot parse the login request"
+const UnparsableGuestCall = compat.UnparsableGuestCall
 
 // GuestCall has Finish, Appoint, or a Challenge that asks for the providers. It is sent as JSON.
 type GuestCall struct {
@@ -126,7 +127,7 @@ func (g *Guest) FinishLogin(ctx context.Context, req *fleet.FinishLoginRequest) 
 
 	// An older voter rejects ClientAddress while parsing, so the code is still unused.
 	e, ok := errors.AsType[*fleet.Error](err)
-	if ok && e.Message == UnparsableGuestCall && call.ClientAddress != "" {
+	if ok && compat.RejectsGuestCall(e.Message) && call.ClientAddress != "" {
 		err = g.call(ctx, GuestCall{Finish: req}, read)
 	}
 	return result, err
@@ -139,7 +140,7 @@ const appointOnHost = "copy the root key to a host, and run there: fleet operato
 // Appoint adds an operator on the authority of the root key.
 func (g *Guest) Appoint(ctx context.Context, req *fleet.AppointOperatorRequest) error {
 	err := g.call(ctx, GuestCall{Appoint: req}, func(*GuestReply) error { return nil })
-	if e, ok := errors.AsType[*fleet.Error](err); ok && e.Message == UnparsableGuestCall {
+	if e, ok := errors.AsType[*fleet.Error](err); ok && compat.RejectsGuestCall(e.Message) {
 		return fleet.Errorf(fleet.Denied, "a login with the root key needs release 0.6.0 on the voters").WithHint(appointOnHost)
 	}
 

@@ -1,13 +1,11 @@
 package client
 
 // This file rewrites the errors with which an older release rejects a newer client's
-// request, so that they name the side to upgrade. Released servers mark these errors
-// only by their wording. Kind and code are kept, because callers depend on them.
+// request, so that they name the side to upgrade. Kind and code are kept, because
+// callers depend on them.
 
 import (
-	"strconv"
-	"strings"
-
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
@@ -17,19 +15,17 @@ const upgradeVoters = "upgrade the voters (fleet upgrade --help), or use a clien
 
 // explainOldVoter rewrites a voter's rejection of an operation that this client knows.
 func explainOldVoter(operation string, e *fleet.Error) *fleet.Error {
-	rest, unknown := strings.CutPrefix(e.Message, "there is no operation ")
-	quoted, granting := strings.CutSuffix(rest, " to grant")
-	permission, _ := strconv.Unquote(quoted) // empty if the error is not about a permission
+	permission := compat.UnknownPermission(e.Message)
 	op, _ := ops.Lookup(operation)
 
 	switch {
 	case fleet.UnknownOperation.In(e) && e.Kind == fleet.NotFound && op.Class != ops.Local:
 		e.Message = "a voter runs an older release that does not support " + operation
 		e.Hint = upgradeVoters
-	case unknown && granting && authz.Grantable(permission):
+	case permission != "" && authz.Grantable(permission):
 		e.Message = "a voter runs an older release that does not have the permission " + permission
 		e.Hint = upgradeVoters
-	case e.Kind == fleet.Invalid && e.Hint == "" && strings.Contains(e.Message, "JSON: unknown key "):
+	case e.Kind == fleet.Invalid && e.Hint == "" && compat.RejectsUnknownKey(e.Message):
 		e.Hint = "a voter may run an older release than this client: " + upgradeVoters
 	}
 	return e

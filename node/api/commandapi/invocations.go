@@ -100,7 +100,7 @@ func invocationView(sc *scope.Scope, store *state.Store, r row) ssm.CommandInvoc
 	// If the leader delays patching a host, it records why outside the invocation. statusReason
 	// includes that explanation.
 	if reason := statusReason(sc, store, r); reason != r.inv.Reason {
-		v.TraceOutput = reason
+		v.TraceOutput, v.ReasonCodes = reason, nil
 	}
 	return v
 }

@@ -74,14 +74,17 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 		Ended:         fleet.InstantOf(r.inv.Ended),
 	}
 
+	if e.Reason == r.inv.Reason { // otherwise it explains a delay
+		e.ReasonCodes = r.inv.ReasonCodes
+	}
 	e.ReasonCode = e.Code()
 	if r.inv.State.Holds() {
 		e.Deadline = fleet.InstantOf(r.cmd.FinishBy(r.inv) + int64(entry.Skew))
 	}
 
-	// The reason of a successful patch command is a remark, which clients also get in parsed form.
+	// The reason of a successful patch command is a remark. An older host sends only its text.
 	if document.Patches(r.cmd.DocumentName) && r.inv.State == fleet.Success && e.Reason != "" {
-		e.PatchRemark = new(fleet.ParsePatchRemark(e.Reason))
+		e.PatchRemark = new(r.inv.Remark())
 	}
 	return e
 }

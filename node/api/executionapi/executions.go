@@ -124,6 +124,7 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		Ended:       fleet.InstantOf(e.Ended),
 		Status:      e.Status,
 		Reason:      e.Reason,
+		ReasonCode:  e.ReasonCode,
 		Tolerated:   e.Tolerated,
 		Hosts:       hosts.Counts,
 		Failed:      sc.VisibleNames(hosts.Failed),
@@ -169,16 +170,17 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	}
 
 	view := fleet.StepView{
-		Task:      step.Task,
-		Canaries:  step.Canaries,
-		Round:     step.Round,
-		Status:    step.Status,
-		Reason:    step.Reason,
-		CommandId: step.Command,
-		Hosts:     counts,
-		Started:   fleet.InstantOf(step.Started),
-		Ended:     fleet.InstantOf(step.Ended),
-		Deadline:  fleet.InstantOf(step.Deadline),
+		Task:       step.Task,
+		Canaries:   step.Canaries,
+		Round:      step.Round,
+		Status:     step.Status,
+		Reason:     step.Reason,
+		CommandId:  step.Command,
+		Hosts:      counts,
+		Started:    fleet.InstantOf(step.Started),
+		Ended:      fleet.InstantOf(step.Ended),
+		ReasonCode: step.ReasonCode,
+		Deadline:   fleet.InstantOf(step.Deadline),
 	}
 	if cmd := sc.Store.Command(step.Command); cmd != nil {
 		view.CommandHidden = sc.PortionOf(cmd) == nil

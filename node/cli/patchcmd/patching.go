@@ -263,7 +263,7 @@ func (p *patchView) outcomeText(h *patching.Host) string {
 	}
 
 	// A successful host's Reason names what is left to do. A pending reboot is already in mark.
-	remark := fleet.ParsePatchRemark(h.Reason)
+	remark := h.Remark()
 	if remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
 		mark += ", but " + display.EscapeCell(remark.Left)
 	}
@@ -290,7 +290,7 @@ func (p *patchView) countHosts(plan rollout.Plan) hostCounts {
 				counts.notStarted++
 			case h.Status != "Success":
 				counts.failed++
-			case fleet.ParsePatchRemark(h.Reason).Left != "":
+			case h.Remark().Left != "":
 				counts.partial++
 			case !h.Unmatched():
 				counts.complete++

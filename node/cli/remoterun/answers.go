@@ -125,7 +125,7 @@ func writePlain(env *cmdenv.Env, a *Answers, raw, onlyCommand bool) {
 
 		// OutputCut means that a background process kept the output open, so its end may be missing.
 		// For text, the warning from WriteFailures is enough, but binary data would be corrupt.
-		if fleet.OutputCut.In(i.Reason) && IsBinary(stdout) {
+		if i.Has(fleet.OutputCut) && IsBinary(stdout) {
 			a.incomplete = true
 		}
 		if i.OutputError != "" {

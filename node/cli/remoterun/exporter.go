@@ -53,7 +53,7 @@ func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEven
 		case output.Truncated:
 			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream,
 				display.Size(uint64(len(text))), display.Size(output.Total)))
-		case text != "" && fleet.OutputCut.In(i.Reason):
+		case text != "" && i.Has(fleet.OutputCut):
 			x.Env.Say(fmt.Sprintf("%s: %s may be truncated: a background process kept it open", nameOf(i), stream))
 		default:
 			continue // the stream is complete

@@ -173,7 +173,7 @@ func othersText(rest []rollout.Host) string { return fmt.Sprintf("the other %d",
 // allSkipped reports whether no host that has finished ran a step.
 func (a *Answers) allSkipped() bool {
 	for _, result := range a.Final {
-		if !fleet.NoStepRan.In(result.Reason) {
+		if !result.Has(fleet.NoStepRan) {
 			return false
 		}
 	}

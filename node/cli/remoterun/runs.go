@@ -85,12 +85,12 @@ func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) e
 	}
 
 	unsuccessful := run.Hosts.Failed + run.Hosts.Offline + run.Hosts.Partial + run.Hosts.NotStarted
-	if unsuccessful > 0 || run.Status == fleet.ExecutionIncomplete || fleet.PatchesUnmatched.In(run.Reason) {
+	if unsuccessful > 0 || run.Status == fleet.ExecutionIncomplete || run.Has(fleet.PatchesUnmatched) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))
-	if run.Status == fleet.ExecutionSkipped && fleet.RunFrozen.In(run.Reason) {
+	if run.Status == fleet.ExecutionSkipped && run.Has(fleet.RunFrozen) {
 		return failure.WithHint("to start it anyway: fleet window run %s --ignore-freeze", run.Name)
 	}
 	return failure

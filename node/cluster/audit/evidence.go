@@ -59,7 +59,7 @@ func damageHiddenByOverwrite(k uint64, text []byte, replacement, logged *segment
 		if firstLogged >= 0 {
 			missing := fleet.AuditRange{First: FirstLine(k) + uint64(nextPosition+firstLogged), Last: seq - 1}
 			message := fmt.Sprintf(fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
-			problems = append(problems, fleet.AuditProblem{Line: lineNumber, Message: message})
+			problems = append(problems, fleet.AuditProblem{Line: lineNumber, Message: message, Removed: true})
 		}
 
 		if !bytes.Equal(line, replacement[position]) {

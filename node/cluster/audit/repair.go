@@ -46,7 +46,7 @@ func (s *Store) checkSoon() {
 
 // watch checks and repairs the files daily, and when a reader finds damage.
 func (m *Maintainer) watch(ctx context.Context) {
-	backoff := firstCheck
+	backoff := sleep.Backoff{First: firstCheck, Max: refetchInterval}
 	timer := time.NewTimer(firstCheck)
 	defer timer.Stop()
 
@@ -65,11 +65,10 @@ func (m *Maintainer) watch(ctx context.Context) {
 			m.log.Warn("cannot check the audit trail", "err", err)
 			timer.Reset(refetchInterval)
 		case unrepaired > 0: // a voter with an intact copy may become reachable
-			timer.Reset(backoff)
-			backoff = min(2*backoff, refetchInterval)
+			timer.Reset(backoff.Next())
 		default:
 			timer.Reset(checkEvery)
-			backoff = firstCheck
+			backoff.Reset()
 		}
 
 		m.noteRepairs()
@@ -140,7 +139,7 @@ func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, o
 // Raft snapshot skips lines, so a missing line is damage only if it was once written.
 func (s *Store) isDamaged(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment) bool {
 	for _, p := range problems {
-		if !fleet.LinesRemoved.In(p.Message) {
+		if !p.Removed {
 			return true
 		}
 	}

@@ -85,6 +85,9 @@ type Config struct {
 	// Silence returns how long ago the host's machine last acknowledged a packet on that connection. If
 	// Silence is nil, the leader never gives up on a host (giveup.go).
 	Silence func(node fleet.NodeID) (silence time.Duration, connected bool)
+
+	// Agent returns what a host has advertised in its heartbeats. If it is nil, nothing is known.
+	Agent func(node fleet.NodeID) (agent Agent, known bool)
 	// Apart returns a predicate, valid for one scheduling pass, that reports whether a target must
 	// wait for other hosts to finish. A target for which it returns false counts as started. Apart
 	// may be nil.
@@ -306,6 +309,8 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 		return none, fleet.Errorf(fleet.Invalid, "a host cannot report state %s", r.State)
 	case len(detail) > 0 && fleet.Sum(detail) != r.Detail:
 		return none, fleet.Errorf(fleet.Denied, "result details do not match the signed digest")
+	case (r.ReasonCodes != nil || r.PatchRemark != nil) && store.Features() < entry.TrustLevel:
+		return none, fleet.Errorf(fleet.Conflict, "reason codes require release 0.6.0 on all voters")
 	}
 
 	row := fleet.Invocation{
@@ -318,6 +323,9 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 		DetailSize: r.DetailSize,
 		Reason:     r.Reason,
 		Signature:  r.Signature,
+
+		ReasonCodes: r.ReasonCodes,
+		PatchRemark: r.PatchRemark,
 	}
 
 	// Rows from many hosts share an entry, so check this one now: if Apply rejected it, the others

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -36,9 +37,10 @@ type follower struct {
 	tree   *ticket.Tree // Merkle tree of the targets
 	rows   rowIndex     // the command's rows as of the current step
 
-	restored bool // the command predates a restore
+	restored bool                // the command predates a restore
+	needs    *[]fleet.Capability // nil until the first delivery
 
-	ticketBackoff time.Duration // delay between attempts to get a ticket
+	ticketBackoff sleep.Backoff // between attempts to get a ticket
 	ticketRetryAt time.Time     // time of the next attempt
 	turnAt        time.Time     // when to release the next targets; zero if none are ready
 	lastDelivery  time.Time     // when a host last accepted the command, or this leader began to deliver it
@@ -61,7 +63,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 	f := &follower{
 		d:             d,
 		hosts:         map[uint32]*host{},
-		ticketBackoff: firstRetry,
+		ticketBackoff: sleep.Backoff{First: firstRetry, Max: maxCollectRetry},
 		lastDelivery:  d.cfg.Now(),
 		outcomes:      make(chan outcome, maxPerCommand),
 	}
@@ -203,6 +205,7 @@ func (f *follower) proposeExpiry(ctx context.Context, store *state.Store, c *fle
 // are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
 func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
 	now time.Time, wait time.Duration) (time.Duration, error) {
+	ready = f.refuseOutdated(ctx, store, c, ready, now)
 	waiting := f.stagedTargets(c)
 	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
@@ -212,11 +215,10 @@ func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *
 		return min(wait, f.ticketRetryAt.Sub(now)), nil
 	}
 	if err := f.ensureTicket(ctx, c, now); err != nil {
-		f.ticketRetryAt = now.Add(f.ticketBackoff)
-		f.ticketBackoff = min(2*f.ticketBackoff, maxCollectRetry)
+		f.ticketRetryAt = now.Add(f.ticketBackoff.Next())
 		return min(wait, f.ticketRetryAt.Sub(now)), err
 	}
-	f.ticketBackoff = firstRetry
+	f.ticketBackoff.Reset()
 
 	direct := f.deliverViaRelays(lead, ctx, store, c, ready, waiting)
 	for _, index := range f.withinLimit(direct) {

@@ -71,7 +71,10 @@ func (f *follower) watchUnanswered(todo *agenda, c *fleet.Command, row *fleet.In
 	if connected && !f.d.onlineSince(node, h.sentAt.UnixNano()) {
 		h.next = time.Time{}
 	}
-	if waited >= giveUpAfter && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && f.d.linkIsDead(node) {
+
+	// An older agent would run an interrupted scan again when it returns.
+	staysStopped := row.Released == 0 || f.d.isCapable(node, fleet.CanBeAbandoned)
+	if waited >= giveUpAfter && staysStopped && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && f.d.linkIsDead(node) {
 		todo.offline = append(todo.offline, row.Index)
 	}
 }

@@ -18,6 +18,7 @@ type mortalHosts struct {
 
 	diesAt, returnsAt time.Duration // while it is off, its connection stays open and calls time out
 	answersAt         time.Duration // before this, its machine acknowledges packets, but calls time out
+	released          bool          // it runs release 0.5.0
 }
 
 const (
@@ -68,6 +69,12 @@ func (m *mortalHosts) leader(c *fleet.Command) *Dispatcher {
 		}
 		return 0, true
 	}
+	cfg.Agent = func(fleet.NodeID) (Agent, bool) {
+		if m.released {
+			return Agent{Version: "0.5.0"}, true
+		}
+		return Agent{Capabilities: fleet.OwnCapabilities()}, true
+	}
 	cfg.Deliver = func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		if !ticket.IsStaged(req.Ticket) {
 			return m.answer(ctx, node, &rpc.DeliverResponse{State: rpc.DeliverDone, Result: m.w.result(c, m.w.hosts[node])})
@@ -94,6 +101,7 @@ func TestGivingUp(t *testing.T) {
 	}{
 		{"off from the start", fleet.AbandonOffline, mortalHosts{returnsAt: never}, fleet.ReasonOffline, 16 * s},
 		{"off while it runs", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: never}, fleet.ReasonAbandoned, 41 * s},
+		{"0.5.0 would start again", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: 90 * s, released: true}, ranInTime, 2 * time.Minute},
 		{"off for a moment", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: 32 * s}, ranInTime, 70 * s},
 		{"slow to answer", fleet.AbandonOffline, mortalHosts{diesAt: never, returnsAt: never, answersAt: 40 * s}, ranInTime, 2 * time.Minute},
 		{"a command that waits", fleet.WaitForOffline, mortalHosts{returnsAt: 55 * s}, ranInTime, 57 * s},

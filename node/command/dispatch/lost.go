@@ -10,9 +10,9 @@ package dispatch
 
 import (
 	"context"
-	"strings"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
@@ -35,9 +35,7 @@ func (o outcome) reportsLost(c *fleet.Command) bool {
 		return false
 	}
 
-	// A host that does not serve queries also returns NotFound, but without naming the command.
-	// Only the text tells the two apart on 0.4.0 hosts.
-	return strings.Contains(o.err.Error(), string(c.ID))
+	return compat.NamesCommand(o.err.Error(), string(c.ID))
 }
 
 // recordLost queues the end of an invocation that its host no longer knows. A result that is

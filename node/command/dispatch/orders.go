@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 )
 
 // order is the kind of request sent to a host.
@@ -42,7 +43,7 @@ type host struct {
 	orderedAt time.Time     // when it took effect
 	relayed   bool          // it was sent through the relay tree
 	next      time.Time     // when to resend it if the row has not advanced; zero means now
-	backoff   time.Duration // the delay after the next failure
+	backoff   sleep.Backoff // the delays after failures
 
 	// What the leader has sent.
 	busy      bool      // an order is in flight
@@ -70,7 +71,7 @@ type host struct {
 func (f *follower) host(index uint32) *host {
 	h := f.hosts[index]
 	if h == nil {
-		h = &host{backoff: firstRetry}
+		h = &host{backoff: sleep.Backoff{First: firstRetry, Max: maxRetry}}
 		f.hosts[index] = h
 	}
 	return h
@@ -82,7 +83,7 @@ func (h *host) setOrder(kind order, now time.Time) {
 	h.orderedAt = now
 	h.relayed = false
 	h.next = time.Time{}
-	h.backoff = firstRetry
+	h.backoff.Reset()
 	if h.busy {
 		h.stop()
 	}

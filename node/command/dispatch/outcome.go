@@ -90,12 +90,11 @@ func (f *follower) scheduleNext(c *fleet.Command, h *host, o outcome, answered b
 			f.fanout.noteLateRelease(o.index)
 		}
 		h.next = now.Add(redeliver)
-		h.backoff = firstRetry
+		h.backoff.Reset()
 	case o.relayed:
 		h.next = time.Time{} // retry directly without delay
 	default:
-		h.next = now.Add(h.backoff)
-		h.backoff = min(2*h.backoff, maxRetry)
+		h.next = now.Add(h.backoff.Next())
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ticket"
 )
@@ -34,7 +35,7 @@ type cancelTarget struct {
 // cancelRetry is a non-leader's retry state for one cancelTarget.
 type cancelRetry struct {
 	due     time.Time
-	backoff time.Duration
+	backoff sleep.Backoff
 	busy    bool
 	acked   bool // the host acknowledged the cancel
 }
@@ -103,8 +104,7 @@ func (s *cancelSender) record(a cancelAnswer) {
 
 	retry.busy = false
 	retry.acked = a.acked
-	retry.due = s.d.cfg.Now().Add(retry.backoff)
-	retry.backoff = min(2*retry.backoff, lastWithheld)
+	retry.due = s.d.cfg.Now().Add(retry.backoff.Next())
 }
 
 // wait returns when all calls in flight have ended.
@@ -147,7 +147,8 @@ func (d *Dispatcher) collectDueCancels(retries map[cancelTarget]*cancelRetry, li
 			open[target] = true
 			retry := retries[target]
 			if retry == nil {
-				retry = &cancelRetry{due: now.Add(withheldAfter + rand.N(withheldAfter)), backoff: firstWithheld}
+				retry = &cancelRetry{due: now.Add(withheldAfter + rand.N(withheldAfter))}
+				retry.backoff = sleep.Backoff{First: firstWithheld, Max: lastWithheld}
 				retries[target] = retry
 			}
 			if !retry.busy && !retry.acked && !now.Before(retry.due) {

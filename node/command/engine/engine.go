@@ -295,3 +295,17 @@ func (r *run) freezeReason() string {
 	}
 	return ""
 }
+
+// skipForFreeze ends an execution that a change freeze covers.
+func (r *run) skipForFreeze() {
+	r.setFinalStatus(fleet.ExecutionSkipped, r.freezeReason())
+	r.e.ReasonCode = r.storedCode(fleet.RunFrozen)
+}
+
+// storedCode returns a code for the record, or "" while some voters would not store it.
+func (r *run) storedCode(code fleet.ReasonCode) fleet.ReasonCode {
+	if r.Features() < entry.TrustLevel {
+		return ""
+	}
+	return code
+}

@@ -51,7 +51,7 @@ func (r *run) canarySteps(task string) (steps []fleet.ExecutionStep) {
 // verified their signatures, which cover the reason.
 func (r *run) wasSkippedEverywhere(step *fleet.ExecutionStep) bool {
 	for row := range r.EachInvocation(step.Command) {
-		if !fleet.NoStepRan.In(row.Reason) {
+		if !row.Has(fleet.NoStepRan) {
 			return false
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestStoredWorkCannotSetHostMarkers(t *testing.T) {
-	for _, marker := range []string{document.DryRunOnly, document.Hooks, document.PackageCheckNeedsUpgrade, document.QuotingNeedsUpgrade} {
+	for _, marker := range []string{document.DryRunOnly, document.Hooks, document.PackageCheckNeedsUpgrade, document.Needs} {
 		w := newWorld(t)
 		w.define("ada", "Document", "outer", "schemaVersion: '2.2'\nmainSteps: [{action: 'aws:runDocument', name: a, inputs: "+
 			"{documentType: SSMDocument, documentPath: AWS-RunShellScript, documentParameters: {commands: x, "+marker+": x}}}]")

@@ -103,9 +103,9 @@ func outcomeOf(row *fleet.Invocation) outcome {
 func endedOffline(row *fleet.Invocation) bool {
 	switch row.State {
 	case fleet.Undeliverable:
-		return fleet.HostOffline.In(row.Reason)
+		return row.Has(fleet.HostOffline)
 	case fleet.DeliveryTimedOut:
-		return fleet.HostNotReached.In(row.Reason)
+		return row.Has(fleet.HostNotReached)
 	}
 	return false
 }
@@ -118,7 +118,7 @@ func endedUnstarted(row *fleet.Invocation) bool {
 	case fleet.Cancelled:
 		return row.Started == 0
 	case fleet.DeliveryTimedOut:
-		hostAtFault := fleet.HostSilent.In(row.Reason) || fleet.HostDeclined.In(row.Reason)
+		hostAtFault := row.Has(fleet.HostSilent) || row.Has(fleet.HostDeclined)
 		return row.Started == 0 && !hostAtFault
 	}
 	return false
@@ -148,6 +148,9 @@ func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 		Detail:     row.Detail,
 		DetailSize: row.DetailSize,
 		Reason:     row.Reason,
+
+		ReasonCodes: row.ReasonCodes,
+		PatchRemark: row.PatchRemark,
 	}
 	return ticket.ResultSignedBy(n.Key, result.Encode(), row.Signature)
 }

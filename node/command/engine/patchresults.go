@@ -5,7 +5,7 @@ package engine
 // is the result of such a command on one host.
 //
 // A host can succeed without being fully patched, for example if it still needs a reboot. It reports
-// that in the reason of its row, whose parsed form is called a remark.
+// that in the remark of its row.
 //
 // Voters of different releases must compute identical records, so newer behavior depends on the
 // fleet's feature level, r.Features.
@@ -33,6 +33,7 @@ func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	passed := last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete
 	if passed && len(gaps.unmatched) > 0 {
 		last.Status = fleet.ExecutionFailed
+		last.ReasonCode = r.storedCode(fleet.PatchesUnmatched)
 		reasons = append(reasons, "--only "+strings.Join(gaps.unmatched, ",")+fleet.ReasonUnmatched)
 	}
 	if n := gaps.incomplete; n > 0 {
@@ -72,7 +73,7 @@ func (r *run) patchGapsOf(task string) (gaps patchGaps) {
 			if row.State != fleet.Success {
 				continue
 			}
-			remark := r.remarkOf(row.Reason)
+			remark := r.remarkOf(&row)
 			if remark.Left != "" {
 				gaps.incomplete++
 			}
@@ -101,12 +102,12 @@ func commonPatterns(lists [][]string) (common []string) {
 	return common
 }
 
-// remarkOf parses the reason of a host's successful installation, in a way that all voters support.
-func (r *run) remarkOf(reason string) fleet.PatchRemark {
+// remarkOf returns the remark of a host's successful installation, in a way that all voters support.
+func (r *run) remarkOf(row *fleet.Invocation) fleet.PatchRemark {
 	if r.Features() < entry.RemarkLevel {
-		return fleet.ParseLevel6PatchRemark(reason)
+		return fleet.ParseLevel6PatchRemark(row.Reason)
 	}
-	return fleet.ParsePatchRemark(reason)
+	return row.Remark()
 }
 
 // mayInstallPatches reports whether an execution can have tasks that install patches.
@@ -168,7 +169,7 @@ func PatchOutcome(row *fleet.Invocation) string {
 		}
 		return fleet.PatchRunning
 	case succeeded:
-		if fleet.ParsePatchRemark(row.Reason).Left != "" {
+		if row.Remark().Left != "" {
 			return fleet.PatchIncomplete
 		}
 		return fleet.PatchSuccess

@@ -36,7 +36,7 @@ func TestOlderHostsRejectValuesThatNeedQuoting(t *testing.T) {
 
 		w.runbook("wes", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: job, InstanceIds: [a], Parameters: {V: '"+c.value+"'}}}")
 
-		if got := bytes.Contains(w.command().Parameters, []byte("FleetQuotingNeedsUpgrade")); got != c.want {
+		if got := bytes.Contains(w.command().Parameters, []byte(fleet.CanQuote)); got != c.want {
 			t.Errorf("at level %d, %q is marked: %t, want %t", c.level, c.value, got, c.want)
 		}
 	}

@@ -38,7 +38,7 @@ func (r *run) startRequested() {
 
 // beginRequested starts a requested execution that is valid and needs no further approval.
 func (r *run) beginRequested(req *entry.SignalV1) {
-	frozen := r.freezeReason()
+	frozen := r.freezeReason() != ""
 	switch {
 	case req.Type == fleet.RunbookType:
 		r.beginRun(nil) // prepare has found no problem
@@ -52,8 +52,8 @@ func (r *run) beginRequested(req *entry.SignalV1) {
 		if err := r.beginRollout(); err != nil {
 			r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 		}
-	case frozen != "" && req.Type == fleet.WindowType && !req.IgnoreFreeze:
-		r.setFinalStatus(fleet.ExecutionSkipped, frozen)
+	case frozen && req.Type == fleet.WindowType && !req.IgnoreFreeze:
+		r.skipForFreeze()
 	default:
 		r.begin()
 	}

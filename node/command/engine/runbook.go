@@ -179,6 +179,9 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 	if err != nil {
 		step.Reason = truncateReason(errorWithHint(err))
 	}
+	if errors.Is(err, ErrOutputLost) {
+		step.ReasonCode = r.storedCode(fleet.OutputLost)
+	}
 	if status != fleet.ExecutionSuccess {
 		step.Lock = nil
 	}

@@ -47,12 +47,12 @@ func (r *run) startScheduled() (bool, error) {
 	r.bindVersion(version)
 	r.load()
 
-	frozen := r.freezeReason()
+	frozen := r.freezeReason() != ""
 	switch {
 	case r.Paused(fleet.WindowType, r.e.Name):
 		r.setFinalStatus(fleet.ExecutionSkipped, "the window is paused"+earlierRunsSuffix(runs))
-	case frozen != "" && r.freezeCausedSkip(due, missed, runs):
-		r.setFinalStatus(fleet.ExecutionSkipped, frozen)
+	case frozen && r.freezeCausedSkip(due, missed, runs):
+		r.skipForFreeze()
 	case missed:
 		r.endAsMissed(runs)
 	default:

@@ -118,7 +118,7 @@ func (r *run) noteSkippedHosts(step *fleet.ExecutionStep, c *fleet.Command) {
 
 	skipped := 0
 	for row := range r.EachInvocation(c.ID) {
-		if row.State == fleet.Success && fleet.NoStepRan.In(row.Reason) {
+		if row.State == fleet.Success && row.Has(fleet.NoStepRan) {
 			skipped++
 		}
 	}
@@ -176,8 +176,8 @@ func (r *run) addWork(work map[fleet.NodeID]hostWork, e *fleet.Execution) {
 			if row.State == fleet.Success {
 				id := c.Targets[row.Index]
 				work[id] = hostWork{
-					ranStep:       work[id].ranStep || !fleet.NoStepRan.In(row.Reason),
-					lackedSupport: work[id].lackedSupport || fleet.StepUnsupported.In(row.Reason),
+					ranStep:       work[id].ranStep || !row.Has(fleet.NoStepRan),
+					lackedSupport: work[id].lackedSupport || row.Has(fleet.StepUnsupported),
 				}
 			}
 		}

@@ -96,10 +96,10 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 	switch {
 	case forged > 0:
 		step.Status = fleet.ExecutionFailed
-		step.Reason = errForged.Error()
+		step.Reason, step.ReasonCode = errForged.Error(), r.storedCode(fleet.ResultForged)
 	case doubtful > 0:
 		step.Status = fleet.ExecutionFailed
-		step.Reason = errDoubtful.Error()
+		step.Reason, step.ReasonCode = errDoubtful.Error(), r.storedCode(fleet.ResultDoubtful)
 	case anyFailed:
 		step.Status = fleet.ExecutionFailed
 		if c.Count(fleet.Terminated) > 0 { // MaxErrors kept these hosts from starting
@@ -135,7 +135,7 @@ func (r *run) anyNotAttempted(c *fleet.Command) bool {
 		return false
 	}
 	for row := range r.EachInvocation(c.ID) {
-		if row.State == fleet.DeliveryTimedOut && fleet.HostNotAttempted.In(row.Reason) {
+		if row.State == fleet.DeliveryTimedOut && row.Has(fleet.HostNotAttempted) {
 			return true
 		}
 	}

@@ -184,7 +184,7 @@ const (
 // EvidenceOf verifies or classifies a final row.
 func EvidenceOf(v state.View, c *fleet.Command, row *fleet.Invocation) Evidence {
 	outcome := outcomeOf(row)
-	stoppedAnswering := row.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(row.Reason)
+	stoppedAnswering := row.State == fleet.DeliveryTimedOut && row.Has(fleet.HostSilent)
 	noExitCode := row.Code == -1
 
 	switch {

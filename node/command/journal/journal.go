@@ -165,11 +165,11 @@ func (j *Journal) Admits(created, expires int64) error {
 	case created < j.origin:
 		return fleet.Errorf(fleet.Denied,
 			"the command was created at %s, before this host's journal started (%s)"+fleet.ReasonMayHaveRun,
-			stampText(created), stampText(j.origin))
+			stampText(created), stampText(j.origin)).Because(fleet.JournalTooShort)
 	case expires <= j.expired:
 		return fleet.Errorf(fleet.Denied,
 			"the command expired at %s and this host no longer has journal entries that old"+fleet.ReasonMayHaveRun,
-			stampText(expires))
+			stampText(expires)).Because(fleet.JournalTooShort)
 	}
 	return nil
 }

@@ -104,6 +104,9 @@ type Config struct {
 
 	// KeepTails reports whether the voters accept StreamDetail.Tail. If it is nil, they do not.
 	KeepTails func() bool
+
+	// SignCodes reports whether the voters accept results with reason codes. If it is nil, they do not.
+	SignCodes func() bool
 }
 
 func (c Config) withDefaults() Config {

@@ -7,5 +7,5 @@ type stepDefaults struct{}
 
 // Run skips the step, so that it does not count as work if all the others are skipped.
 func (stepDefaults) Run(context.Context, *Task) Outcome {
-	return skipped("skipped: the step only sets onFailure for later steps")
+	return Skip("the step only sets onFailure for later steps")
 }

@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -66,10 +67,10 @@ func TestDefaultsInTheResult(t *testing.T) {
 	steps := []document.Step{{Name: "defaults", Action: document.ActionDefaults}, {Name: "work"}}
 	defaults := stepDefaults{}.Run(t.Context(), nil)
 
-	if got := documentOutcome(steps, []Outcome{defaults, {State: fleet.Success}}); got != (Outcome{State: fleet.Success}) {
+	if got := documentOutcome(steps, []Outcome{defaults, {State: fleet.Success}}); !reflect.DeepEqual(got, Outcome{State: fleet.Success}) {
 		t.Errorf("got %+v, want a success without a reason", got)
 	}
-	if got := documentOutcome(steps, []Outcome{defaults, skipped("skipped")}); !got.Skipped {
+	if got := documentOutcome(steps, []Outcome{defaults, Skip("a reason")}); !got.Skipped {
 		t.Errorf("got %+v, want a skipped document", got)
 	}
 }

@@ -126,13 +126,13 @@ func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
 	if !understandsNested(t) {
 		const reason = "the command requires a newer version of fleet: upgrade this host"
-		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason, code: fleet.HostTooOld}
 	}
 	if fleet.KindOf(prepareErr) == fleet.Unavailable { // the user directory service is unreachable
 		return ruling{state: NotReady, reason: prepareErr.Error()}
 	}
 	if prepareErr != nil {
-		return ruling{state: Refused, result: fleet.Undeliverable, reason: prepareErr.Error()}
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: prepareErr.Error(), code: refusalCode(prepareErr)}
 	}
 
 	// Its client would wait in vain, because the connection ends with this agent.
@@ -233,9 +233,8 @@ func (r *Runner) accept(t *ticket.Ticket, d Delivery, attended bool) (Answer, er
 // it journals the refusal, so that a redelivery cannot run the command.
 func (r *Runner) refuse(t *ticket.Ticket, d Delivery, rule ruling) (Answer, error) {
 	now := r.cfg.Now()
-	outcome := Outcome{State: rule.result, Code: noExitCode, Reason: rule.reason}
 	const neverStarted = 0
-	result := r.sign(keyOf(t), d.Index, outcome, nil, neverStarted, now)
+	result := r.sign(keyOf(t), d.Index, rule.outcome(), nil, neverStarted, now)
 	a := Answer{State: Refused, Result: result, Reason: truncateText(rule.reason, maxReason)}
 	r.cfg.Logger.Warn("command refused", "command", t.Command, "document", d.DocumentName, "state", rule.result.Details(),
 		"reason", a.Reason)

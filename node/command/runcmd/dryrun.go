@@ -12,11 +12,11 @@ import (
 func (p Plugins) run(ctx context.Context, t *Task) Outcome {
 	s := t.Step
 	if s.DryRun == document.DryRunSkip {
-		return skipped("skipped: %s changes nothing", s.Action)
+		return Skip("%s changes nothing", s.Action)
 	}
 	if s.DryRun == document.DryRunUnknown {
 		fmt.Fprintf(t.Stdout, "%sstep %s: %s\n", document.NotCheckedPrefix, s.Name, whyNotChecked(s))
-		return skipped("skipped: %s", whyNotChecked(s))
+		return Skip("%s", whyNotChecked(s))
 	}
 
 	o := p[s.Action].Run(ctx, t)

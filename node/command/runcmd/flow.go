@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 )
@@ -31,6 +32,10 @@ type Outcome struct {
 	Skipped bool   // the step did not run; State is Success
 	Code    int32  // exit code; -1 when nothing ran
 	Reason  string // human-readable; may be empty
+
+	// ReasonCodes and Patch state for programs what Reason says; see reasoncodes.go.
+	ReasonCodes []fleet.ReasonCode
+	Patch       *fleet.PatchRemark // of a successful patch installation
 
 	// Unsupported is set if a step that was meant for this host was skipped, because it cannot run on
 	// the host's operating system. It holds the reason. A document has that of its first such step.
@@ -62,8 +67,10 @@ func failed(format string, args ...any) Outcome {
 	return Outcome{State: fleet.Failed, Code: noExitCode, Reason: fmt.Sprintf(format, args...)}
 }
 
-func skipped(format string, args ...any) Outcome {
-	return Outcome{State: fleet.Success, Skipped: true, Reason: fmt.Sprintf(format, args...)}
+// Skip returns the outcome of a step that has not run.
+func Skip(format string, args ...any) Outcome {
+	o := Outcome{State: fleet.Success, Skipped: true, Reason: fleet.ReasonSkipped + fmt.Sprintf(format, args...)}
+	return o.with(fleet.StepsSkipped)
 }
 
 // pluginStatus is the availability of a step's plugin on this host.
@@ -88,7 +95,7 @@ func outcomeWithoutRunning(steps []document.Step, past []Outcome, plugin pluginS
 		exitsOnFailure := o.State == fleet.Failed && steps[j].OnFailure == document.FailureExit
 		exits := o.exits || exitsOnFailure
 		if exits && !final {
-			return new(skipped("skipped: step %s ended the document", steps[j].Name))
+			return new(Skip("step %s ended the document", steps[j].Name))
 		}
 	}
 
@@ -96,7 +103,7 @@ func outcomeWithoutRunning(steps []document.Step, past []Outcome, plugin pluginS
 	met, problems := s.Precondition.Met(platform)
 	switch {
 	case met && plugin == pluginUnknown:
-		return new(failed("%s is "+fleet.ReasonUnsupported, s.Action))
+		return new(failed("%s is "+fleet.ReasonUnsupported, s.Action).with(fleet.HostTooOld))
 	case s.Old && s.Precondition != nil:
 		return new(failed("a precondition needs schemaVersion 2.2"))
 	case s.Old && plugin != pluginAvailable:
@@ -104,9 +111,9 @@ func outcomeWithoutRunning(steps []document.Step, past []Outcome, plugin pluginS
 	case met && plugin != pluginAvailable:
 		return new(skippedAsUnsupported(s.Action, platform))
 	case plugin != pluginAvailable: // its precondition excludes it anyway
-		return new(skipped("skipped: %s is not supported on %s", s.Action, platform))
+		return new(skippedOn(platform, s.Action))
 	case !met:
-		return new(skipped("skipped: unsatisfied preconditions: %s", strings.Join(problems, ", ")))
+		return new(skippedByPrecondition(s.Precondition, platform, problems))
 	case len(problems) > 0:
 		return new(failed("unrecognized precondition(s): %s", strings.Join(problems, ", ")))
 	}
@@ -170,6 +177,9 @@ var precedence = []fleet.InvocationState{fleet.Interrupted, fleet.Failed, fleet.
 func documentOutcome(steps []document.Step, outcomes []Outcome) Outcome {
 	whole := overallOutcome(steps, outcomes)
 	whole.Unsupported = firstUnsupported(steps, outcomes)
+	if whole.Unsupported != "" && whole.State == fleet.Success && !whole.has(fleet.NoStepRan) {
+		whole = whole.with(fleet.StepUnsupported, fleet.OtherPlatform)
+	}
 	return noteOutputCut(whole, outcomes)
 }
 
@@ -214,7 +224,7 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 	remarks := "" // each starts with "; "
 	outcomes, rebooted := settleDeferredReboots(steps, outcomes)
 	if rebooted {
-		remarks = "; " + fleet.PatchRemark{Rebooted: true}.String() // reports find it only at the start
+		remarks = "; " + fleet.PatchRemark{Rebooted: true}.String() // released voters find it only at the start
 	}
 	for i, o := range outcomes {
 		if o.Skipped {
@@ -232,25 +242,29 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 	}
 
 	const noFailedStep = -1
-	remarks += describeUnsupportedStep(outcomes)
-	remarks += describeOtherSteps(steps, outcomes, noFailedStep)
-	return Outcome{State: fleet.Success, Code: lastCode, Reason: strings.TrimPrefix(remarks, "; ")}
+	skips := describeUnsupportedStep(outcomes) + describeOtherSteps(steps, outcomes, noFailedStep)
+	whole := Outcome{State: fleet.Success, Code: lastCode, Reason: strings.TrimPrefix(remarks+skips, "; ")}
+	whole.Patch = documentRemark(outcomes, rebooted)
+	if remarks == "" && skips != "" {
+		whole = whole.with(fleet.StepsSkipped)
+	}
+	return whole.with(inheritedCodes(outcomes)...)
 }
 
 // noteOutputCut ensures that the result mentions truncated output in any step, even if another
 // step determines the reason or the reason is too long.
 func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	const note = "; " + fleet.ReasonOutputCut
-	anyCut := slices.ContainsFunc(outcomes, func(o Outcome) bool { return fleet.OutputCut.In(o.Reason) })
+	anyCut := slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.has(fleet.OutputCut) })
 	if !anyCut {
 		return whole
 	}
 
 	signedPart := truncateText(whole.Reason, maxReason) // the rest does not fit in the result
-	if !fleet.OutputCut.In(signedPart) {
+	if !compat.MentionsCutOutput(signedPart) {
 		whole.Reason = truncateText(whole.Reason, maxReason-len(note)) + note
 	}
-	return whole
+	return whole.with(fleet.OutputCut)
 }
 
 // describeOtherSteps names the steps that failed besides step i, and those that were skipped. The

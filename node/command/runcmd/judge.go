@@ -31,8 +31,14 @@ type ruling struct {
 	state  State
 	result fleet.InvocationState // state of the signed result, if state is Refused
 	reason string
+	code   fleet.ReasonCode // may be empty
 	// forget means that the refusal need not be journaled, because a redelivery gets the same answer.
 	forget bool
+}
+
+// outcome returns the result of a refused command.
+func (rule ruling) outcome() Outcome {
+	return Outcome{State: rule.result, Code: noExitCode, Reason: rule.reason}.with(rule.code)
 }
 
 // decideDelivery decides whether a command that is not in the journal may run, given fleet time and the
@@ -59,7 +65,7 @@ func judgeAdmission(known bool, admits error) (_ ruling, settled bool) {
 	case fleet.KindOf(admits) == fleet.Unavailable:
 		return ruling{state: NotReady, reason: admits.Error()}, true
 	case admits != nil:
-		return ruling{state: Refused, result: fleet.Undeliverable, reason: admits.Error(), forget: true}, true
+		return ruling{state: Refused, result: fleet.Undeliverable, reason: admits.Error(), code: refusalCode(admits), forget: true}, true
 	case !known:
 		return ruling{state: NotReady, reason: "this host has not recently received the time from enough voters"}, true
 	}

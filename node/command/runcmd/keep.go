@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/command/journal"
 	"fleet/node/document"
+	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/wire"
 	"fleet/node/system/process"
@@ -41,10 +42,18 @@ type progress struct {
 	// Unsupported has Outcome.Unsupported of each finished step. Releases before 0.5.0 do not save it.
 	Unsupported []string `msgpack:"u,omitempty"`
 
+	// The same for Outcome.ReasonCodes and Outcome.Patch, from release 0.6.0.
+	Coded []codedStep `msgpack:"c,omitempty"`
+
 	// Set when a step requests a reboot; see restart.go.
 	Again    *StepDetail `msgpack:"a,omitempty"` // partial result of the step, which will run again
 	Restarts int         `msgpack:"r,omitempty"` // reboots requested by this command
 	Boot     string      `msgpack:"b,omitempty"` // boot ID at the time of the request
+}
+
+type codedStep struct {
+	ReasonCodes []fleet.ReasonCode `msgpack:"c,omitempty"`
+	Patch       *fleet.PatchRemark `msgpack:"p,omitempty"`
 }
 
 func newProgress(details []StepDetail, outcomes []Outcome) *progress {
@@ -52,6 +61,7 @@ func newProgress(details []StepDetail, outcomes []Outcome) *progress {
 	for _, o := range outcomes {
 		p.Exits = append(p.Exits, o.exits)
 		p.Unsupported = append(p.Unsupported, o.Unsupported)
+		p.Coded = append(p.Coded, codedStep{o.ReasonCodes, o.Patch})
 	}
 	return p
 }
@@ -65,6 +75,9 @@ func (p *progress) outcomes() []Outcome {
 		all[i] = Outcome{State: s.State, Skipped: s.Skipped, Code: s.Code, Reason: s.Reason, exits: p.Exits[i]}
 		if i < len(p.Unsupported) {
 			all[i].Unsupported = p.Unsupported[i]
+		}
+		if i < len(p.Coded) {
+			all[i].ReasonCodes, all[i].Patch = p.Coded[i].ReasonCodes, p.Coded[i].Patch
 		}
 	}
 	return all

@@ -20,13 +20,37 @@ func settleDeferredReboots(steps []document.Step, outcomes []Outcome) (_ []Outco
 			continue
 		}
 
-		remark := fleet.ParsePatchRemark(o.Reason)
+		remark := fleet.RemarkOf(o.Patch, o.Reason)
 		if rebootedLater && remark.AwaitsReboot() {
-			remark.Left = ""
-			outcomes[i].Reason = remark.String()
+			remark.Left, remark.LeftCode = "", ""
+			outcomes[i].Reason, outcomes[i].Patch = remark.String(), &remark
 			settled = true
 		}
 		rebootedLater = rebootedLater || remark.Rebooted
 	}
 	return outcomes, settled
+}
+
+// documentRemark combines the patch remarks of a successful document's steps, and is nil if there are none.
+// Patterns are reported only for a single step, because another step may have matched them.
+func documentRemark(outcomes []Outcome, rebooted bool) *fleet.PatchRemark {
+	if len(outcomes) == 1 {
+		return outcomes[0].Patch
+	}
+
+	whole := fleet.PatchRemark{Rebooted: rebooted}
+	found := rebooted
+	for _, o := range outcomes {
+		remark := fleet.RemarkOf(o.Patch, o.Reason)
+		found = found || o.Patch != nil
+		whole.Canary = whole.Canary || remark.Canary
+		whole.Rebooted = whole.Rebooted || remark.Rebooted
+		if whole.Left == "" {
+			whole.Left, whole.LeftCode = remark.Left, remark.LeftCode
+		}
+	}
+	if !found {
+		return nil
+	}
+	return &whole
 }

@@ -2,19 +2,35 @@ package runcmd
 
 // As in SSM, a step for another operating system is skipped, and counts as a success. So that this
 // is not mistaken for work done, the reason of the whole document repeats why the step was skipped.
-// Clients find that clause with fleet.OtherPlatform.
+// It then has the code fleet.OtherPlatform.
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
 )
 
+// skippedOn returns the outcome of a step that needs a feature of another operating system.
+func skippedOn(platform, feature string) Outcome {
+	return Skip("%s is not supported on %s", feature, platform).with(fleet.NoStepRan, fleet.OtherPlatform)
+}
+
+// skippedByPrecondition returns the outcome of a step whose precondition has these problems.
+func skippedByPrecondition(p document.Precondition, platform string, problems []string) Outcome {
+	o := Skip("unsatisfied preconditions: %s", strings.Join(problems, ", ")).with(fleet.NoStepRan)
+	if p.ExcludesPlatform(platform) {
+		return o.with(fleet.OtherPlatform)
+	}
+	return o
+}
+
 // skippedAsUnsupported returns the outcome of a step that no precondition excludes, but that needs a
 // feature of another operating system.
 func skippedAsUnsupported(feature, platform string) Outcome {
-	o := skipped("skipped: %s is not supported on %s", feature, platform)
+	o := skippedOn(platform, feature)
 	o.Unsupported = o.Reason
 	return o
 }
@@ -31,7 +47,7 @@ func firstUnsupported(steps []document.Step, outcomes []Outcome) string {
 
 // skippedForPlatform reports whether a step did nothing because of the host's operating system.
 func (o Outcome) skippedForPlatform() bool {
-	return (o.Skipped || o.nestedSkip) && fleet.OtherPlatform.In(o.Reason)
+	return (o.Skipped || o.nestedSkip) && o.has(fleet.OtherPlatform)
 }
 
 // didWork reports whether a step ran, and was more than a nested document for another system.
@@ -39,15 +55,17 @@ func (o Outcome) didWork() bool { return !o.Skipped && !o.skippedForPlatform() }
 
 // overallSkip returns the outcome of a document in which no step did any work.
 func overallSkip(outcomes []Outcome) Outcome {
+	whole := Outcome{State: fleet.Success, Skipped: true, Reason: fleet.ReasonNoStepRan}
 	if len(outcomes) == 1 {
-		return skipped("%s", outcomes[0].Reason)
+		whole.Reason = outcomes[0].Reason
+		return whole.with(outcomes[0].ReasonCodes...)
 	}
-	for _, o := range outcomes {
-		if o.skippedForPlatform() {
-			return skipped("%s; %s", fleet.ReasonNoStepRan, o.Reason)
-		}
+
+	if i := slices.IndexFunc(outcomes, Outcome.skippedForPlatform); i >= 0 {
+		whole.Reason += "; " + outcomes[i].Reason
+		return whole.with(fleet.NoStepRan, fleet.OtherPlatform)
 	}
-	return skipped(fleet.ReasonNoStepRan)
+	return whole.with(fleet.NoStepRan)
 }
 
 // describeUnsupportedStep returns a suffix for the reason of a document that ran in part, or "". It

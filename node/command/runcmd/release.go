@@ -222,15 +222,15 @@ func (r *Runner) finishWaiting(ctx context.Context, k journal.Key, o Outcome) {
 	signal(r.wake)
 }
 
-func (r *Runner) expire(ctx context.Context, k journal.Key, reason string) {
+func (r *Runner) expire(ctx context.Context, k journal.Key, reason string, codes ...fleet.ReasonCode) {
 	r.deliveries.Lock()
 	defer r.deliveries.Unlock()
-	r.expireLocked(ctx, k, reason)
+	r.expireLocked(ctx, k, reason, codes...)
 }
 
 // expireLocked fails a waiting command with DeliveryTimedOut. r.deliveries must be held.
-func (r *Runner) expireLocked(ctx context.Context, k journal.Key, reason string) {
-	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason})
+func (r *Runner) expireLocked(ctx context.Context, k journal.Key, reason string, codes ...fleet.ReasonCode) {
+	r.finishWaiting(ctx, k, Outcome{State: fleet.DeliveryTimedOut, Code: noExitCode, Reason: reason}.with(codes...))
 }
 
 // expireWaiting fails staged and queued commands that miss their start deadline, until ctx is done.

@@ -246,6 +246,9 @@ func (r *Runner) sign(k journal.Key, index uint32, o Outcome, detail []byte, sta
 		Ended:   ended.UnixNano(),
 		Reason:  truncateText(o.Reason, maxReason),
 	}
+	if r.cfg.SignCodes != nil && r.cfg.SignCodes() {
+		result.ReasonCodes, result.PatchRemark = o.ReasonCodes, o.Patch
+	}
 	if detail != nil {
 		result.Detail = fleet.Sum(detail)
 		result.DetailSize = uint32(len(detail))
@@ -299,16 +302,18 @@ func (j *job) association() string {
 
 // prepare parses a document and its parameters. Errors in either are permanent.
 func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, error) {
-	doc, err := r.documents.parse(content)
-	if err != nil {
-		return nil, err
-	}
-
 	var values wire.StringMap
 	if len(parameters) > 0 {
 		if err := wire.UnmarshalStrict(parameters, &values); err != nil {
 			return nil, fmt.Errorf("parameters: %w", err)
 		}
+	}
+	if err := checkCapabilities(values); err != nil { // first, because the document may use what is missing
+		return nil, err
+	}
+	doc, err := r.documents.parse(content)
+	if err != nil {
+		return nil, err
 	}
 
 	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values, remark: &firstRemark{}}

@@ -70,6 +70,9 @@ func shellOutcome(ctx context.Context, exit process.Exit, timeout time.Duration,
 	}
 	reasons = append(reasons, exitNotes(exit, limits)...)
 	o.Reason = strings.Join(reasons, "; ")
+	if exit.Held {
+		return o.with(fleet.OutputCut)
+	}
 	return o
 }
 

@@ -167,6 +167,10 @@ func (r *Runner) overdueCommandsLocked(now int64) (late map[journal.Key]int64, n
 func (r *Runner) expireQueued(ctx context.Context, k journal.Key, reason string) {
 	r.mu.Lock()
 	why := r.describeSlotsLocked()
+	var code fleet.ReasonCode
+	if r.ownerLocked() == "" { // more slots would not help while patches are being installed
+		code = fleet.HostBusy
+	}
 	r.mu.Unlock()
-	r.expire(ctx, k, reason+"; "+why)
+	r.expire(ctx, k, reason+"; "+why, code)
 }

@@ -39,8 +39,7 @@ func (r *Runner) cancelUndelivered(s *ticket.SignedCancel, c Cancellation) (Answ
 	k := journal.Key{Command: s.Command, Attempt: s.Attempt}
 	at := r.cfg.Now()
 	const neverStarted = 0
-	outcome := Outcome{State: decision.result, Code: noExitCode, Reason: decision.reason}
-	result := r.sign(k, c.Index, outcome, nil, neverStarted, at)
+	result := r.sign(k, c.Index, decision.outcome(), nil, neverStarted, at)
 	r.cfg.Logger.Info("command cancelled before delivery", "command", k.Command, "state", decision.result.Details())
 	if decision.forget { // a late delivery is refused even without a tombstone
 		return Answer{State: Refused, Result: result, Reason: truncateText(decision.reason, maxReason)}, nil

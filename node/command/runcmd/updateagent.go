@@ -11,7 +11,7 @@ type noAgentUpdate struct{}
 
 // Run skips the step.
 func (noAgentUpdate) Run(_ context.Context, t *Task) Outcome {
-	o := skipped("skipped: the agent is unchanged; fleet upgrades itself with: fleet upgrade")
+	o := Skip("the agent is unchanged; fleet upgrades itself with: fleet upgrade")
 	fmt.Fprintln(t.Stdout, o.Reason)
 	return o
 }

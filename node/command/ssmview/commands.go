@@ -89,7 +89,7 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 	for i := range rows {
 		inv := &rows[i]
 		cmd.Counts[inv.State]++
-		if inv.Released != 0 && inv.State == fleet.DeliveryTimedOut && fleet.HostSilent.In(inv.Reason) {
+		if inv.Released != 0 && inv.State == fleet.DeliveryTimedOut && inv.Has(fleet.HostSilent) {
 			cmd.Silent++
 		}
 	}
@@ -102,6 +102,11 @@ func Recounted(c *fleet.Command, targets []fleet.NodeID, rows []fleet.Invocation
 
 // Invocation returns an invocation without its plugins. name is the host's name.
 func Invocation(c *fleet.Command, row *fleet.Invocation, name string) ssm.CommandInvocation {
+	var codes []string
+	for _, code := range row.ReasonCodes {
+		codes = append(codes, string(code))
+	}
+
 	return ssm.CommandInvocation{
 		CommandId:         string(c.ID),
 		InstanceId:        string(c.Targets[row.Index]),
@@ -113,6 +118,7 @@ func Invocation(c *fleet.Command, row *fleet.Invocation, name string) ssm.Comman
 		Status:            row.State.Status(),
 		StatusDetails:     row.State.Details(),
 		TraceOutput:       row.Reason,
+		ReasonCodes:       codes,
 		CommandPlugins:    []ssm.CommandPlugin{},
 		ServiceRole:       c.ServiceRole,
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
@@ -29,6 +30,15 @@ import (
 type partState struct {
 	Captured int64  `json:"c,omitempty"`
 	Problem  string `json:"p,omitempty"`
+
+	code fleet.ReasonCode // of a Problem that this voter has found
+}
+
+// doubt sets the problem, unless why is empty.
+func (p *partState) doubt(code fleet.ReasonCode, why string) {
+	if why != "" {
+		p.Problem, p.code = why, code
+	}
 }
 
 // hostState is a host's last report on or before the queried day.
@@ -102,9 +112,10 @@ func (q *queryRun) assessHost(
 ) (verdict fleet.UnknownFacts, captured int64) {
 	state := host.combine(types)
 	if q.readsReportView() && q.at != nil {
-		state.Problem = "the report table has no history"
+		state.Problem, state.code = "the report table has no history", ""
 	}
-	verdict = fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(host.made), Problem: state.Problem}
+	verdict = fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(host.made)}
+	verdict.Problem, verdict.ProblemCode = state.Problem, state.code
 
 	if q.asked[summaryType] {
 		scan, ok := scans[n.ID]
@@ -155,11 +166,11 @@ func (q *queryRun) assessPastDay(r *fleet.QueryInventoryResult, needsReports boo
 func (q *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan partState) {
 	hasReported := h.parts != nil
 	if hasReported && u.Problem == "" {
-		u.Problem = scan.Problem
+		u.Problem, u.ProblemCode = scan.Problem, scan.code
 		u.Current = h.current
 	}
-	if why := outOfService(q.request.Store, u.InstanceId, h.current); why != "" && q.at == nil {
-		u.Problem = why
+	if why, code := outOfService(q.request.Store, u.InstanceId, h.current); why != "" && q.at == nil {
+		u.Problem, u.ProblemCode = why, code
 		u.Current = false
 	}
 }
@@ -175,7 +186,7 @@ func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
 	}
 
 	// A doubt about exposure or hardening also replaces the general problem of an unsupported collector.
-	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventoryspec.ErrUnsupported.Error())
+	replaceable := u.Problem == "" || compat.IsUnsupported(u.Problem)
 	if why := q.doubts[u.InstanceId]; why != "" && replaceable {
 		u.Problem = why
 		u.Current = true
@@ -192,25 +203,27 @@ func (h hostState) combine(types []string) partState {
 	for _, typ := range types {
 		p, ok := h.parts[typ]
 		if !ok {
-			p.Problem = whyNotReported(typ)
+			p.Problem, p.code = whyNotReported(typ)
 		}
 		all.Captured = min(all.Captured, p.Captured)
-		all.Problem = cmp.Or(all.Problem, p.Problem)
+		if all.Problem == "" {
+			all.Problem, all.code = p.Problem, p.code
+		}
 	}
 	return all
 }
 
 // whyNotReported explains why a host's report lacks a type.
-func whyNotReported(typ string) string {
+func whyNotReported(typ string) (string, fleet.ReasonCode) {
 	switch {
 	case typ == inventoryspec.WindowsUpdateType:
-		return inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
+		return inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent", ""
 	case slices.Contains(newTypes, typ):
-		return "the agent is older than 0.4.0" + fleet.ReasonUpgradeAgent
+		return "the agent is older than 0.4.0" + fleet.ReasonUpgradeAgent, fleet.AgentLacksTable
 	case strings.HasPrefix(typ, customPrefix):
-		return "the host does not report " + typ
+		return "the host does not report " + typ, ""
 	}
-	return "the agent does not report " + typ + fleet.ReasonUpgradeAgent
+	return "the agent does not report " + typ + fleet.ReasonUpgradeAgent, fleet.AgentLacksTable
 }
 
 // hostStates returns the hosts that had reported by the queried day.
@@ -288,16 +301,16 @@ func (q *queryRun) scans(now time.Time) (map[fleet.NodeID]partState, error) {
 
 		// The fleet's state can show that a scan is out of date, but only for the present.
 		if scan.Problem == "" && q.at == nil && compliant {
-			scan.Problem = cmp.Or(
+			scan.doubt(fleet.PatchRunMissed, cmp.Or(
 				whyScanSuperseded(q.request.Store, id, command, scan.Captured),
 				schedules.whyMissed(id, time.Unix(endSeconds, 0), now),
-			)
+			))
 		}
 		if scan.Problem == "" && q.at == nil {
 			if usedSnapshot.name == "" {
-				scan.Problem = snapshots.whyOlderThanDefault(id, product, endSeconds)
+				scan.doubt(fleet.SnapshotChanged, snapshots.whyOlderThanDefault(id, product, endSeconds))
 			} else {
-				scan.Problem = snapshots.whyStale(id, usedSnapshot, requestedSnapshot)
+				scan.doubt(fleet.SnapshotChanged, snapshots.whyStale(id, usedSnapshot, requestedSnapshot))
 			}
 		}
 		scans[id] = scan

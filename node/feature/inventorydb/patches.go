@@ -291,14 +291,17 @@ func whyScanSuperseded(store *state.Store, id fleet.NodeID, scan fleet.CommandID
 
 // outOfService describes the problem of a host that stalled or went offline during patching,
 // and so cannot report it.
-func outOfService(store *state.Store, id fleet.NodeID, online bool) string {
+func outOfService(store *state.Store, id fleet.NodeID, online bool) (string, fleet.ReasonCode) {
 	h := store.PatchHost(id)
 	if h.Kind == "" {
-		return ""
+		return "", ""
 	}
 	if online && h.Kind != state.PatchStalled {
-		return ""
+		return "", ""
 	}
 	h.Text = cmp.Or(h.Text, "it went offline while it was being patched")
-	return h.Problem()
+	if h.Drained {
+		return h.Problem(), fleet.HostDrained
+	}
+	return h.Problem(), ""
 }

@@ -27,6 +27,7 @@ var _ runcmd.Transactional = plugin{}
 const (
 	orderFile  = "patch.json"
 	reasonFile = "patch.reason"
+	remarkFile = "patch.remark"
 	socketFile = "via"
 
 	maxWorkerLosses = 3 // how often the worker process may die unexpectedly
@@ -192,6 +193,8 @@ func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o
 	case exit.Code != 0:
 		why := cmp.Or(string(reason), fmt.Sprintf("exit code %d", exit.Code))
 		return runcmd.Outcome{State: fleet.Failed, Code: int32(exit.Code), Reason: why}
+	case len(reason) == 0:
+		return runcmd.Outcome{State: fleet.Success}
 	}
-	return runcmd.Outcome{State: fleet.Success, Reason: string(reason)}
+	return runcmd.Outcome{State: fleet.Success, Reason: string(reason), Patch: readRemark(t.Dir)}
 }

@@ -15,7 +15,9 @@ import (
 	"runtime"
 
 	"fleet/node/feature/pkgshare"
+	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
+	"fleet/node/lib/wire"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgtool"
 )
@@ -82,16 +84,37 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 
 // writeReason leaves the one-line result in dir for the agent, and returns the worker's exit code.
 func writeReason(dir string, o *Order, r *patchspec.Report) (code int, err error) {
+	var remark *fleet.PatchRemark
 	why := r.Problem()
 	if why != "" {
 		code = 1
 	} else if o.Operation == patchspec.Install && !o.RebootOnly {
-		why = r.Remark(len(o.Undo) > 0).String()
+		remark = new(r.Remark(len(o.Undo) > 0))
+		why = remark.String()
 	}
 
 	reason := filepath.Join(dir, reasonFile)
 	if why == "" || o.Operation == patchspec.Finish {
 		return code, rmtree.All(reason) // an earlier step may have left one
 	}
+	if err := os.WriteFile(filepath.Join(dir, remarkFile), wire.MustMarshal(&workerRemark{remark}), 0o600); err != nil {
+		return code, err
+	}
 	return code, os.WriteFile(reason, []byte(why), 0o600)
+}
+
+// workerRemark is the content of remarkFile, which belongs to the text in reasonFile.
+type workerRemark struct {
+	Remark *fleet.PatchRemark `msgpack:"r,omitempty"`
+}
+
+// readRemark returns the remark that a worker has left in dir. It is nil for a worker of an older
+// release, whose reason then has to be parsed.
+func readRemark(dir *os.Root) *fleet.PatchRemark {
+	var saved workerRemark
+	b, err := dir.ReadFile(remarkFile)
+	if err != nil || wire.Unmarshal(b, &saved) != nil {
+		return nil
+	}
+	return saved.Remark
 }

@@ -250,7 +250,7 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 	}
 
 	if row.State == fleet.Success {
-		remark := fleet.ParsePatchRemark(row.Reason)
+		remark := row.Remark()
 		h.Canary = remark.Canary
 		h.Rebooted = remark.Rebooted
 		h.Cause = fleet.PatchRemark{Unmatched: remark.Unmatched, Left: remark.Left}.String()

@@ -54,7 +54,7 @@ func originalSender(v state.View, c *fleet.Command) (*fleet.Operator, error) {
 // addedByVoters are the parameters that a command of an execution can have without its owner's permission.
 var addedByVoters = []string{
 	"Baselines", "WatchServices", document.Association,
-	document.CheckNeedsUpgrade, document.PackageCheckNeedsUpgrade, document.QuotingNeedsUpgrade,
+	document.CheckNeedsUpgrade, document.PackageCheckNeedsUpgrade, document.Needs,
 }
 
 // permittedHosts returns a test for the enrolled hosts to which sender may send c.

@@ -136,7 +136,7 @@ func (t *Triggers) confirmStep(v state.View, step *fleet.ExecutionStep) error {
 	// No host has signed such a failure.
 	unsuccessful := len(c.Targets) - c.Count(fleet.Success)
 	failsSuccessfulHosts := step.Counts.Failed > unsuccessful
-	if failsSuccessfulHosts || fleet.OutputLost.In(step.Reason) {
+	if failsSuccessfulHosts || step.Has(fleet.OutputLost) {
 		return errPermanent("only the leader disputes a successful result of command %s", c.ID)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -84,7 +85,7 @@ func check(t *testing.T, task *runcmd.Task, stdout, reason string) {
 		want, stderr = runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: reason}, reason+"\n"
 	}
 	got := Plugins()[task.Step.Action].Run(t.Context(), task)
-	if got != want || strings.TrimSpace(fmt.Sprint(task.Stdout)) != stdout || fmt.Sprint(task.Stderr) != stderr {
+	if !reflect.DeepEqual(got, want) || strings.TrimSpace(fmt.Sprint(task.Stdout)) != stdout || fmt.Sprint(task.Stderr) != stderr {
 		t.Errorf("got  %+v %s %q\nwant %+v %s", got, task.Stdout, task.Stderr, want, stdout)
 	}
 }
@@ -179,7 +180,7 @@ func TestTimeout(t *testing.T) {
 	task := newTask(t, s.URL, "")
 	task.Step.Inputs["timeoutSeconds"] = int64(document.MinTimeout.Seconds())
 	want := runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("the webhook did not answer within %s; it may have received the request", document.MinTimeout)}
-	if got := (plugin{}).Run(t.Context(), task); got != want {
+	if got := (plugin{}).Run(t.Context(), task); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -180,9 +180,9 @@ func executionTargetOf(
 	// A rollout counts a success that it cannot verify as a failure, but names only some failed hosts.
 	// If that list is incomplete, any success in an affected step may be one of them.
 	unlistedFailures := len(r.Failed) < r.Hosts.Failed
-	unverified := strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)
+	unverified := step.Has(fleet.ResultForged) || step.Has(fleet.ResultDoubtful)
 	switch {
-	case fleet.HostOffline.In(i.TraceOutput), i.StatusDetails == "Terminated": // it did not run
+	case fleet.InvocationHas(i, fleet.HostOffline), i.StatusDetails == "Terminated": // it did not run
 		t.Status = Pending
 		t.LastExecutionDate = 0
 	case i.Status == Success && slices.Contains(r.Failed, i.InstanceName):

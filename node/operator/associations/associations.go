@@ -78,7 +78,7 @@ func StatusOf(v *fleet.AssociationView) definitions.Status {
 
 // WaitsForCanaries reports whether a rollout will start once a canary is online.
 func WaitsForCanaries(v *fleet.AssociationView) bool {
-	return v.Pending && fleet.NoCanary.In(v.Problem)
+	return v.Pending && fleet.HasReason(fleet.NoCanary, v.Problem, v.ProblemCode)
 }
 
 // List returns the state of all associations that the caller can read, by name.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -64,23 +65,23 @@ func countsAsFailed(host *fleet.InvocationEvent) bool {
 	case "Success", "Terminated":
 		return false
 	case "Undeliverable":
-		return !fleet.HostOffline.In(host.Reason)
+		return !host.Has(fleet.HostOffline)
 	case "Cancelled":
 		return hasStarted
 	case "DeliveryTimedOut":
 		// A timeout is a failure only if the command reached the host, which then started it,
 		// stopped reporting or declined it.
-		if fleet.HostNotReached.In(host.Reason) {
+		if host.Has(fleet.HostNotReached) {
 			return false
 		}
-		return hasStarted || fleet.HostSilent.In(host.Reason) || fleet.HostDeclined.In(host.Reason)
+		return hasStarted || host.Has(fleet.HostSilent) || host.Has(fleet.HostDeclined)
 	}
 	return true
 }
 
 // explainOldHost rewords an older host's rejection of hooks, which names only a reserved parameter.
 func explainOldHost(reason string) string {
-	if strings.Contains(reason, document.Hooks) {
+	if compat.NamesMarker(reason, document.Hooks) {
 		return "the host needs release 0.5.0 for the scripts Before, After and Health"
 	}
 	return reason

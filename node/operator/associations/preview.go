@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
@@ -216,7 +217,7 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 // reserved parameter DryRunOnly, and an error about that name would mean nothing to the user.
 func explainRejection(err error) error {
 	switch {
-	case !strings.Contains(err.Error(), document.DryRunOnly):
+	case !compat.NamesMarker(err.Error(), document.DryRunOnly):
 		return err
 	case fleet.KindOf(err) == fleet.Denied:
 		return errors.New("a role that is limited to certain documents does not allow dry runs")
@@ -233,7 +234,7 @@ func notChecked(reason string) Preview {
 // previewOf reads a host's answer. It keeps only reports and diffs, because the rest of a script's
 // output can contain secrets.
 func previewOf(i *fleet.InvocationEvent) (p Preview) {
-	if strings.Contains(i.Reason, document.DryRunOnly) { // an older host rejects that parameter
+	if compat.NamesMarker(i.Reason, document.DryRunOnly) {
 		return notChecked("the host needs release 0.5.0")
 	}
 	// A host counts as online for a while after it has gone.

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -309,7 +310,7 @@ func (h *Host) failure(result *fleet.InvocationEvent) (reason string, retry bool
 	reason = cmp.Or(strings.TrimSpace(run.Text(result.Stderr)), result.Reason, result.StatusDetails)
 
 	// An older host rejects the action by name, which does not tell the user which flag needs it.
-	if strings.HasPrefix(reason, document.ActionCopyV2+" is ") {
+	if compat.RejectsAction(reason, document.ActionCopyV2) {
 		reason += "; --delete and --dry-run need release 0.4.0"
 	}
 	if result.ResponseCode == filecopy.CodeRetry && h.dialErr != nil {

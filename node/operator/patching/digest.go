@@ -104,7 +104,7 @@ func digestOf(h *Host, lacksCritical bool) HostDigest {
 		d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patchspec.PendingReboot] > 0
 	}
 
-	d.OutOfService = fleet.HostDrained.In(h.Reason)
+	d.OutOfService = h.Has(fleet.HostDrained)
 	if d.Scanned && (h.Report.Drained != "" || len(h.Report.Stopped) > 0) {
 		d.OutOfService = true
 	}

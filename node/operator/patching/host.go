@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 )
@@ -36,11 +37,31 @@ type Host struct {
 	Legacy     bool     `json:"Legacy,omitempty"` // see patchspec.Report.Legacy
 	Warnings   []string `json:"Warnings,omitempty"`
 
+	// These belong to Reason; use Has and Remark.
+	ReasonCodes []fleet.ReasonCode `json:"ReasonCodes,omitempty"`
+	PatchRemark *fleet.PatchRemark `json:"PatchRemark,omitempty"`
+
 	Summary patchspec.Row `json:"-"` // the row of patch_summary that Load made Report from
 }
 
 func newHost(n fleet.NodeView) *Host {
 	return &Host{InstanceId: n.InstanceId, Name: cmp.Or(n.Name, string(n.InstanceId)), PatchGroup: n.Labels[definition.PatchGroup]}
+}
+
+// Has reports whether the host's reason has a code.
+func (h *Host) Has(code fleet.ReasonCode) bool {
+	return fleet.HasReason(code, h.Reason, h.ReasonCodes...)
+}
+
+// Remark returns the remark of a successful installation.
+func (h *Host) Remark() fleet.PatchRemark { return fleet.RemarkOf(h.PatchRemark, h.Reason) }
+
+// setUnknown records why the voters do not know the host's state.
+func (h *Host) setUnknown(u fleet.UnknownFacts) {
+	h.Reason = query.UnknownCause(u)
+	if u.ProblemCode != "" {
+		h.ReasonCodes = []fleet.ReasonCode{u.ProblemCode}
+	}
 }
 
 // Untouched reports whether the command did not run on the host.

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/operator"
@@ -79,7 +80,7 @@ func (set *Set) Versions(ctx context.Context, api *client.Client) ([]string, err
 // ignoreChangedApprovals clears r.Stale if its cause is a newly approved patch or another snapshot.
 // Those affect which patches are missing, but not which versions are installed. r may be nil.
 func ignoreChangedApprovals(r *patchspec.Report) {
-	if r != nil && (fleet.NewlyApproved.In(r.Stale) || fleet.SnapshotChanged.In(r.Stale)) {
+	if r != nil && (compat.IsNewlyApproved(r.Stale) || r.OtherSnapshot) {
 		r.Stale = ""
 	}
 }
@@ -102,7 +103,7 @@ func checkReferenceHost(h *Host) error {
 	}
 
 	problem := cmp.Or(h.Report.Drained, h.Report.Error)
-	if h.Report.Operation == patchspec.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
+	if h.Report.Operation == patchspec.Install && problem != "" && !compat.IsNewlyApproved(problem) {
 		return errUnusableReference(h, "failed its last installation: "+problem)
 	}
 	return nil

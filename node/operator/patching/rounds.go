@@ -54,7 +54,7 @@ func (set *Set) roundOutcome(nodes []fleet.NodeView) (failures int, cancelled bo
 	failedStatuses := []string{fleet.Failed.Details(), fleet.ExecutionTimedOut.Details(), fleet.Interrupted.Details()}
 	for _, n := range nodes {
 		h := set.Hosts[n.InstanceId]
-		if slices.Contains(failedStatuses, h.Status) || fleet.HostSilent.In(h.Reason) {
+		if slices.Contains(failedStatuses, h.Status) || h.Has(fleet.HostSilent) {
 			failures++
 		}
 		if h.Status == fleet.Cancelled.Details() {

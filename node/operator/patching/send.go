@@ -109,6 +109,7 @@ func (set *Set) awaitReports(ctx context.Context, api *client.Client, id string,
 func (h *Host) recordResult(commandID string, result *fleet.InvocationEvent, report *patchspec.Report) {
 	h.CommandId = commandID
 	h.Status, h.Reason = result.StatusDetails, result.Reason
+	h.ReasonCodes, h.PatchRemark = result.ReasonCodes, result.PatchRemark
 	if report == nil {
 		return
 	}

@@ -49,6 +49,6 @@ func (set *Set) checkSnapshot(ctx context.Context, api *client.Client, operation
 // snapshot lacks a repository or a patch. Such a host does not stop a rollout, so it has not failed.
 func (set *Set) HasSnapshotGaps() bool {
 	return slices.ContainsFunc(set.Sorted(), func(h *Host) bool {
-		return h.Status == fleet.Success.Details() && fleet.ParsePatchRemark(h.Reason).HasSnapshotGap()
+		return h.Status == fleet.Success.Details() && h.Remark().HasSnapshotGap()
 	})
 }

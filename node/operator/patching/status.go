@@ -126,19 +126,20 @@ func (set *Set) markUnknown(hosts []fleet.UnknownFacts) {
 
 		// A host without a report is shown as never scanned, unless it was left out of service.
 		if h.Report == nil {
-			if fleet.HostDrained.In(u.Problem) {
-				h.Reason = u.Problem
+			if u.Has(fleet.HostDrained) {
+				h.setUnknown(u)
 			}
 			continue
 		}
 
 		switch {
 		case !u.Current: // the host is offline or not reporting
-			h.Silent, h.Reason = true, query.UnknownCause(u)
-		case fleet.PatchRunMissed.In(u.Problem):
+			h.Silent = true
+			h.setUnknown(u)
+		case u.Has(fleet.PatchRunMissed):
 			h.Report.Stale = u.Problem
-		case fleet.SnapshotChanged.In(u.Problem):
-			h.Report.Stale = cmp.Or(h.Report.Stale, u.Problem)
+		case u.Has(fleet.SnapshotChanged) && h.Report.Stale == "":
+			h.Report.Stale, h.Report.OtherSnapshot = u.Problem, true
 		}
 	}
 }

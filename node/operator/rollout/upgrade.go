@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
@@ -238,7 +239,7 @@ func (h *UpgradedHost) record(ev *fleet.InvocationEvent, progress Progress[Upgra
 	}
 
 	h.Status, h.Reason = ev.StatusDetails, ev.Reason
-	if fleet.BinaryTooLarge.In(h.Reason) {
+	if compat.RejectsLargeBinary(h.Reason) {
 		h.Reason = "this host " + oldLimit
 	}
 	progress.Finished(h)
@@ -269,7 +270,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 		path := u.binaries.Paths[p.Digest]
 		open := func() (io.ReadCloser, error) { return os.Open(path) }
 		if err := api.PutProgram(ctx, p.Digest, p.Size, open); err != nil {
-			if fleet.BinaryTooLarge.In(err.Error()) {
+			if compat.RejectsLargeBinary(err.Error()) {
 				err = fleet.Errorf(fleet.TooLarge, "a voter %s", oldLimit)
 			}
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)

@@ -177,7 +177,7 @@ func (a *Answers) Totals() string {
 // OutputCut lists the hosts that stopped reading output which a background process held open.
 func (a *Answers) OutputCut() (hosts []fleet.NodeID) {
 	for id, i := range a.Final {
-		if fleet.OutputCut.In(i.Reason) {
+		if i.Has(fleet.OutputCut) {
 			hosts = append(hosts, id)
 		}
 	}

@@ -192,7 +192,7 @@ func (a *Answers) Remarks() map[string][]string {
 	groups := map[string][]string{}
 	for id, label := range a.Labels() {
 		i := a.Final[id]
-		routineSkip := fleet.StepsSkipped.In(i.Reason) && !fleet.OtherPlatform.In(i.Reason)
+		routineSkip := i.Has(fleet.StepsSkipped) && !i.Has(fleet.OtherPlatform)
 		if i.Status == "Success" && i.Reason != "" && !routineSkip {
 			groups[i.Reason] = append(groups[i.Reason], label)
 		}

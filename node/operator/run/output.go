@@ -78,7 +78,7 @@ func WasCut(ctx context.Context, api *client.Client, id fleet.CommandID, host fl
 	if err != nil || len(page.CommandInvocations) == 0 {
 		return false, err
 	}
-	return fleet.OutputCut.In(page.CommandInvocations[0].TraceOutput), nil
+	return fleet.InvocationHas(&page.CommandInvocations[0], fleet.OutputCut), nil
 }
 
 // Copy writes the stored output of a stream to w. total is the number of bytes that the host produced.

@@ -8,12 +8,12 @@ import (
 	"context"
 	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
+	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -97,8 +97,7 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		// Prefer the error from a local check of the roles. It gives the same reason as the voters,
 		// and also lists the accounts that are allowed.
 		return nil, cmp.Or(access.Check(need, node), err)
-	case err != nil && strings.Contains(err.Error(), policy.TunnelsParameter):
-		// An older agent rejects this parameter by name; see Options.request.
+	case err != nil && compat.NamesMarker(err.Error(), compat.TunnelsMarker):
 		return nil, fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
 			WithHint("upgrade it: fleet upgrade --help")
 	case err != nil:

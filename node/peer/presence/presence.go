@@ -31,6 +31,8 @@ type Seen struct {
 	Clones   []string               // addresses of the hosts that share this identity; nil if there is only one
 
 	Associations bool // the host's release supports associations
+
+	Capabilities fleet.CapabilitySet // set only in a Table
 }
 
 // Reach describes how one quorum member can reach a host.

@@ -32,6 +32,8 @@ type HeartbeatRequest struct {
 
 	Level uint32 `msgpack:"f,omitempty"` // the highest feature level that the caller supports; 0 before release 0.4.0
 
+	Capabilities fleet.CapabilitySet `msgpack:"ca,omitempty"`
+
 	// Regular is set if the responder is one of the caller's usual voters, and may excuse it from heartbeats.
 	Regular bool `msgpack:"rg,omitempty"`
 }

@@ -161,6 +161,11 @@ func (c *Chain) report(line int, format string, args ...any) {
 	c.Problems = append(c.Problems, fleet.AuditProblem{Line: line, Message: fmt.Sprintf(format, args...)})
 }
 
+func (c *Chain) reportRemoved(line int, lost fleet.AuditRange, where string) {
+	message := fmt.Sprintf("%sSeq %s is missing %s", fleet.ReasonLinesRemoved, lost, where)
+	c.Problems = append(c.Problems, fleet.AuditProblem{Line: line, Message: message, Removed: true})
+}
+
 // Finish fills in Problems. It returns the hash of the line before the first span, if the file
 // proves it.
 func (c *Chain) Finish() (before fleet.Digest, known bool) {
@@ -314,8 +319,8 @@ func (c *Chain) reportLost(lost fleet.AuditRange, before, after int) {
 	}
 
 	if after == len(c.pieces) {
-		c.report(c.line+1, fleet.ReasonLinesRemoved+"Seq %s is missing at the end of the file", lost)
+		c.reportRemoved(c.line+1, lost, "at the end of the file")
 	} else {
-		c.report(c.pieces[after].line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", lost)
+		c.reportRemoved(c.pieces[after].line, lost, "before this line")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
@@ -190,7 +191,7 @@ func Sanitize[T ~string | ~[]byte](b T) string {
 
 // ErrUnsupported is returned by a collector that does not work on this kind of host. It
 // distinguishes "unknown" from an empty result.
-var ErrUnsupported = errors.New("not supported on this host")
+var ErrUnsupported = errors.New(compat.UnsupportedPrefix)
 
 // Part is a report's entry for one type.
 type Part struct {
@@ -202,4 +203,4 @@ type Part struct {
 }
 
 // Unsupported reports whether this kind of host cannot collect the type.
-func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }
+func (p Part) Unsupported() bool { return compat.IsUnsupported(p.Problem) }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/spec/definition"
 )
 
@@ -18,14 +19,12 @@ func (patch *Patch) Update() (name, arch, version string) {
 // Approval returns SSM's DeploymentStatus of a patch that a scan with b reported, or "" if b
 // neither approves nor rejects it. from is the day on which a pending approval takes effect.
 func (patch *Patch) Approval(b *definition.Baseline) (status string, from time.Time) {
-	// A scan reports the day only within the reason, as in "approved from 2027-01-05 on".
-	const pendingLayout = ApprovedFromPrefix + time.DateOnly + " on"
-	if day, err := time.Parse(pendingLayout, patch.Reason); err == nil {
+	if day, pending := compat.ApprovalDay(patch.Reason); pending {
 		return "PENDING_APPROVAL", day
 	}
 
 	switch {
-	case strings.HasPrefix(patch.Reason, RejectedReason):
+	case compat.IsRejected(patch.Reason):
 		status = "EXPLICIT_REJECTED"
 	case patch.Level == "": // an approval would have given it a compliance level
 		status = ""

@@ -70,7 +70,8 @@ func (r *Report) Remark(undo bool) fleet.PatchRemark {
 	remark := fleet.PatchRemark{Canary: r.Canary, Rebooted: r.Rebooted, Unmatched: r.Unmatched}
 
 	var left []string
-	if gap := r.snapshotGap(); gap != "" { // HasSnapshotGap finds it only at the start
+	if gap := r.snapshotGap(); gap != "" { // released voters find it only at the start
+		remark.LeftCode = fleet.SnapshotIncomplete
 		left = append(left, fleet.ReasonSnapshotGap+gap)
 	}
 	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.Selected || r.Plan.IsUncarried(p.Name) })
@@ -82,6 +83,9 @@ func (r *Report) Remark(undo bool) fleet.PatchRemark {
 		left = append(left, r.Plan.Kept[0].Name+" was not undone"+andMore(len(r.Plan.Kept)-1))
 	}
 	if len(r.Reboot) > 0 {
+		if len(left) == 0 {
+			remark.LeftCode = fleet.RebootPending
+		}
 		left = append(left, fleet.ReasonNeedsReboot+" ("+r.Reboot[0]+")")
 	}
 	if len(r.Restart) > 0 {

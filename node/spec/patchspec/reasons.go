@@ -1,5 +1,7 @@
 package patchspec
 
+import "fleet/node/compat"
+
 // Classifications of security updates.
 const (
 	SecurityClass        = "Security"
@@ -13,10 +15,10 @@ const (
 	UnavailableReason   = "no source offers the fixed version"
 	NoMetapackageReason = "no metapackage updates this kernel; install one such as linux-image-amd64 or linux-image-generic"
 	SourcesUnreadReason = "the sources could not be read"
-	RejectedReason      = "rejected"
+	RejectedReason      = compat.RejectedPrefix
 	UnapprovedReason    = "not approved"
 	Unlisted            = "not in the list of this installation"
-	ApprovedFromPrefix  = "approved from " // followed by a date
+	ApprovedFromPrefix  = compat.ApprovedFromPrefix // followed by a date
 
 	// Only on Windows.
 	HiddenReason  = "hidden on this host"

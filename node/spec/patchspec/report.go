@@ -93,10 +93,13 @@ type Report struct {
 	Notes   []string      `json:"Notes,omitempty"`   // non-fatal problems
 	Error   string        `json:"Error,omitempty"`   // why the scan or installation failed
 
-	Format       int      `json:"Format,omitempty"`  // ScanFormat; absent from agents that verify neither sources nor transactions
-	Unknown      string   `json:"Unknown,omitempty"` // why compliance cannot be established, and the remedy
-	Stale        string   `json:"Stale,omitempty"`   // why the report no longer describes the host
-	Pending      int      `json:"Pending"`           // packages with an update, approved or not
+	Format  int    `json:"Format,omitempty"`  // ScanFormat; absent from agents that verify neither sources nor transactions
+	Unknown string `json:"Unknown,omitempty"` // why compliance cannot be established, and the remedy
+	Stale   string `json:"Stale,omitempty"`   // why the report no longer describes the host
+
+	OtherSnapshot bool `json:"-"` // a client has set Stale because the host has another snapshot by now
+
+	Pending      int      `json:"Pending"` // packages with an update, approved or not
 	Security     Withheld `json:"Security"`
 	Restart      []string `json:"Restart,omitempty"` // services and programs that run replaced code
 	RebootOption string   `json:"RebootOption,omitempty"`

@@ -120,7 +120,7 @@ func (p *Permissions) AllRequestable(r Request) (roles []string) {
 		if one.operation != r.Operation || slices.Contains(roles, one.role) {
 			continue
 		}
-		if _, problem := one.check(&r); problem == "" {
+		if _, problem := one.check(&r); problem.text == "" {
 			roles = append(roles, one.role)
 		}
 	}

@@ -54,9 +54,6 @@ func TestCarriedNamesMatchDocuments(t *testing.T) {
 	if PackageCheckParameter != document.PackageCheckNeedsUpgrade {
 		t.Errorf("a package check is marked with %s", document.PackageCheckNeedsUpgrade)
 	}
-	if QuotingParameter != document.QuotingNeedsUpgrade {
-		t.Errorf("the marker for quoting is %s, want %s", QuotingParameter, document.QuotingNeedsUpgrade)
-	}
 	if mark := document.SecretMark("/a", 1); !strings.HasPrefix(mark, SecretMark+"/a:") {
 		t.Errorf("a secret is written as %s", mark)
 	}

@@ -86,6 +86,8 @@ type Decision struct {
 	Reason  string
 	Role    string            // the role whose rule allows the request or comes closest; empty if none
 	Rule    *fleet.AccessRule // nil when Role is empty
+
+	parameter string // see DeniesParameter
 }
 
 // Decide answers a request and explains the answer.
@@ -109,14 +111,15 @@ func (p *Permissions) Decide(r Request) Decision {
 			continue
 		}
 		rank, problem := one.check(&r)
-		if problem == "" {
+		if problem.text == "" {
 			// Reword a read permission to fit the sentence "role NAME allows reading ...".
 			allowed := strings.Replace(one.String(), toRead, "reading ", 1)
 			return one.decision(allow, "allows "+allowed)
 		}
 		if rank > closestRank {
 			closestRank = rank
-			closest = one.decision(deny, problem)
+			closest = one.decision(deny, problem.text)
+			closest.parameter = problem.parameter
 		}
 	}
 
@@ -158,7 +161,7 @@ func (p *Permissions) Allows(r Request) bool {
 		if r.Host != nil && !one.coversHost(*r.Host) {
 			continue
 		}
-		if _, problem := one.check(&r); problem == "" {
+		if _, problem := one.check(&r); problem.text == "" {
 			return true
 		}
 	}
@@ -186,7 +189,11 @@ func (p *Permissions) Check(r Request) error {
 	if role := p.Requestable(r); role != "" {
 		return p.errNeedsApproval(what, role).Because(fleet.NeedsApproval.For(role))
 	}
-	return Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(fleet.MissingPermission.For(r.Operation))
+	denial := Denied("operator %q may not %s: %s", p.operator, what, d.Reason).Because(fleet.MissingPermission.For(r.Operation))
+	if d.parameter != "" {
+		denial.Err = deniedParameter(d.parameter)
+	}
+	return denial
 }
 
 // Denied returns an error of kind Denied.
@@ -212,7 +219,7 @@ func (p *Permissions) Hosts(r Request) func(Host) bool {
 		if one.operation != r.Operation {
 			continue
 		}
-		if _, problem := one.checkContent(&r); problem == "" {
+		if _, problem := one.checkContent(&r); problem.text == "" {
 			matching = append(matching, one)
 		}
 	}

@@ -20,15 +20,15 @@ const (
 	rankDetails = 4 // the tunnels, or the version and parameters of the document
 )
 
-// check returns the reason that the permission does not allow r, or "". rank is that of
+// check returns the reason that the permission does not allow r, if any. rank is that of
 // the limit at which r failed.
-func (p *permission) check(r *Request) (rank int, problem string) {
+func (p *permission) check(r *Request) (rank int, problem violation) {
 	if p.hostLimitAppliesTo(r) {
 		if r.Host == nil || !r.Host.hasAll(p.labels) {
-			return rankLabels, "allows it only on " + p.hosts()
+			return rankLabels, violation{text: "allows it only on " + p.hosts()}
 		}
 		if !p.coversHost(*r.Host) {
-			return rankVoter, "excludes voters"
+			return rankVoter, violation{text: "excludes voters"}
 		}
 	}
 	return p.checkContent(r)
@@ -55,42 +55,42 @@ func (r *Request) limitsApplyTo(field string) bool {
 }
 
 // checkContent is like check, but ignores the host.
-func (p *permission) checkContent(r *Request) (rank int, problem string) {
+func (p *permission) checkContent(r *Request) (rank int, problem violation) {
 	switch {
 	case len(p.names) > 0 && r.limitsApplyTo(r.Name) && !p.coversName(r.Name):
-		return rankName, "allows it only for " + p.nameLimit()
+		return rankName, violation{text: "allows it only for " + p.nameLimit()}
 	case len(p.accounts) > 0 && r.limitsApplyTo(r.Account) && !slices.Contains(p.accounts, r.Account):
-		return rankAccount, "allows it only as " + strings.Join(p.accounts, " or ")
+		return rankAccount, violation{text: "allows it only as " + strings.Join(p.accounts, " or ")}
 	case !p.coversTunnels(r.Tunnels):
-		return rankDetails, "allows only tunnels to " + strings.Join(p.tunnels, " or ")
+		return rankDetails, violation{text: "allows only tunnels to " + strings.Join(p.tunnels, " or ")}
 	case len(p.documents) > 0 && r.limitsApplyTo(r.Document):
 		return p.checkDocuments(r)
 	}
-	return 0, ""
+	return 0, violation{}
 }
 
 // checkDocuments is like check, for the document of r. One matching document rule is enough.
-func (p *permission) checkDocuments(r *Request) (rank int, problem string) {
+func (p *permission) checkDocuments(r *Request) (rank int, problem violation) {
 	// This is the result if no rule names the document. A rule that does gives a more precise one.
 	rank = rankName
-	problem = "allows only " + p.documentNames()
+	problem.text = "allows only " + p.documentNames()
 
 	for i := range p.documents {
 		d := &p.documents[i]
 		if p.operation == ReadDocuments && includes(d, r.Document) {
-			return 0, ""
+			return 0, violation{}
 		}
 		if d.Name != r.Document {
 			continue
 		}
 		if p.operation != SendCommand {
-			return 0, "" // only running a document depends on its version and parameters
+			return 0, violation{} // only running a document depends on its version and parameters
 		}
 
 		rank = rankDetails
 		problem = checkDocument(d, r, cmp.Or(p.role, "ROLE"))
-		if problem == "" {
-			return 0, ""
+		if problem.text == "" {
+			return 0, violation{}
 		}
 	}
 	return rank, problem

@@ -8,11 +8,13 @@ package policy
 // follows the role's name in a denial, such as "does not allow the parameter unit of Restart".
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
@@ -28,11 +30,7 @@ const (
 // PackageCheckParameter marks a command that only checks a software package. fleet adds it, but
 // isAddedByFleet must not list it: voters of release 0.4.0 do not, and all voters must reach the same
 // decision. From feature level 7, it is instead removed from a Request before the check.
-const PackageCheckParameter = "FleetPackageCheckNeedsUpgrade"
-
-// QuotingParameter marks a command with a value that older hosts would run as shell code. It is
-// treated like PackageCheckParameter, from feature level 8.
-const QuotingParameter = "FleetQuotingNeedsUpgrade"
+const PackageCheckParameter = compat.PackageCheckMarker
 
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
@@ -40,7 +38,7 @@ const SecretMark = "{{fleet-secret:"
 // isAddedByFleet reports whether fleet itself adds a parameter to commands, so that rules need not list it.
 func isAddedByFleet(parameter string) bool {
 	switch parameter {
-	case CarriedDocuments, CarriedParameters, CarriedTypes, "FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetAssociation":
+	case CarriedDocuments, CarriedParameters, CarriedTypes, compat.ValuesMarker, compat.CheckMarker, "FleetAssociation":
 		return true
 	}
 	return false
@@ -67,7 +65,7 @@ func IsSession(document, sha256 string, parameters map[string][]string) bool {
 
 	const noRole = "" // the role appears only in the text of a problem
 	problem := checkDocument(&sessionDocument, &Request{SHA256: sha256, Parameters: parameters}, noRole)
-	return problem == ""
+	return problem == violation{}
 }
 
 // includes reports whether a rule lets its document run another one, in any version.
@@ -86,7 +84,7 @@ func includes(d *fleet.DocumentRule, document string) bool {
 
 // checkDocument returns why a rule for the request's document does not allow the request.
 // The caller must compare carried parameter values with the stored ones.
-func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem string) {
+func checkDocument(d *fleet.DocumentRule, r *Request, role string) violation {
 	if r.limitsApplyTo(r.SHA256) && !slices.Contains(d.SHA256, r.SHA256) {
 		return explainWrongVersion(d, r, role)
 	}
@@ -95,47 +93,47 @@ func checkDocument(d *fleet.DocumentRule, r *Request, role string) (problem stri
 	for _, carried := range r.Parameters[CarriedDocuments] {
 		name, content, _ := strings.Cut(carried, "\n")
 		if d.Includes[name] != fleet.Sum([]byte(content)).String() {
-			return fmt.Sprintf(
+			return violation{text: fmt.Sprintf(
 				"does not allow %s to run this version of document %.140q; an administrator can allow it with: fleet role put %s --refresh",
-				d.Name, name, role)
+				d.Name, name, role)}
 		}
 	}
 
 	// A partial request only asks whether some use of the document is allowed, so it need not pass
 	// the parameters that the rule requires.
 	if r.Partial && len(r.Parameters) == 0 {
-		return ""
+		return violation{}
 	}
 
 	// The host would replace the mark with a secret, which the document could then print.
 	for _, name := range slices.Sorted(maps.Keys(r.Parameters)) {
 		if !isAddedByFleet(name) && slices.ContainsFunc(r.Parameters[name], mentionsSecret) {
-			return fmt.Sprintf("does not allow a secret in the %s", describeParameter(name, d.Name))
+			return parameterViolation(d, name, "does not allow a secret in the %s")
 		}
 	}
 	return checkParameters(d, r.Parameters)
 }
 
 // explainWrongVersion returns the problem with a request for a version that the rule does not list.
-func explainWrongVersion(d *fleet.DocumentRule, r *Request, role string) (problem string) {
+func explainWrongVersion(d *fleet.DocumentRule, r *Request, role string) violation {
 	// The built-in patch document has several versions. Clients pick a newer one only when a parameter
 	// needs it, so a forbidden parameter is the real cause, and is reported instead of the version.
 	newerPatchDocument := d.Name == patchDocument.Name && !slices.Contains(patchDocument.SHA256, r.SHA256)
 	if newerPatchDocument {
-		if problem := checkParameters(d, r.Parameters); problem != "" {
+		if problem := checkParameters(d, r.Parameters); problem.text != "" {
 			return problem
 		}
 	}
-	return fmt.Sprintf("allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh",
-		d.Name, role)
+	return violation{text: fmt.Sprintf(
+		"allows a different version of %s; an administrator can allow this one with: fleet role put %s --refresh", d.Name, role)}
 }
 
 // checkParameters compares the parameters of a request, or of another rule, with a rule.
 // Values are not quoted, because they may be confidential.
-func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (problem string) {
+func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) violation {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		if _, listed := d.Parameters[name]; !listed && !isAddedByFleet(name) {
-			return fmt.Sprintf("does not allow the %s", describeParameter(name, d.Name))
+			return parameterViolation(d, name, "does not allow the %s")
 		}
 	}
 
@@ -143,19 +141,28 @@ func checkParameters(d *fleet.DocumentRule, parameters map[string][]string) (pro
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		allowed := d.Parameters[name]
 		if !withinValues(parameters[name], allowed) {
-			return fmt.Sprintf("requires the %s to be %s", describeParameter(name, d.Name), strings.Join(allowed, " or "))
+			return parameterViolation(d, name, "requires the %s to be %s", strings.Join(allowed, " or "))
 		}
 	}
-	return ""
+	return violation{}
 }
 
-// describeParameter names a parameter in a denial. DeniesParameter looks for the same words.
-func describeParameter(name, document string) string {
-	return "parameter " + name + " of " + document
+// A violation is why a document rule does not allow a request. The zero value means that it does.
+type violation struct {
+	text      string
+	parameter string // the parameter that it is about, if any
 }
+
+// parameterViolation returns a violation whose text names the parameter in place of the first %s.
+func parameterViolation(d *fleet.DocumentRule, name, format string, args ...any) violation {
+	args = slices.Insert(args, 0, any("parameter "+name+" of "+d.Name))
+	return violation{text: fmt.Sprintf(format, args...), parameter: name}
+}
+
+// deniedParameter is wrapped in a denial that is about a parameter. It adds nothing to the message.
+type deniedParameter string
+
+func (deniedParameter) Error() string { return "" }
 
 // DeniesParameter reports whether a denial from Check is about a parameter of the document.
-func DeniesParameter(err error, name string) bool {
-	const anyDocument = ""
-	return strings.Contains(err.Error(), describeParameter(name, anyDocument))
-}
+func DeniesParameter(err error, name string) bool { return errors.Is(err, deniedParameter(name)) }

@@ -150,6 +150,6 @@ func documentRuleCovers(have, want *fleet.DocumentRule) bool {
 			return false
 		}
 	}
-	violation := checkParameters(have, want.Parameters)
+	violation := checkParameters(have, want.Parameters).text
 	return violation == ""
 }

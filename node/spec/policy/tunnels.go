@@ -10,12 +10,13 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
 // TunnelsParameter lists the only destinations of a session. The session document does not declare
 // it, so hosts and voters below feature level 6 reject the session instead of opening a shell.
-const TunnelsParameter = "FleetTunnelsNeedUpgrade"
+const TunnelsParameter = compat.TunnelsMarker
 
 // tunnelPattern matches NAME:PORT or [IPv6]:PORT in lower case, or the absolute path of a Unix socket.
 var tunnelPattern = pattern(`^(([a-z0-9_][a-z0-9_.-]{0,252}|\[[0-9a-f:.]{2,45}\]):[1-9][0-9]{0,4}|/[^\x00-\x20\x7f*?,]{1,107})$`)
@@ -79,7 +80,7 @@ func (p *Permissions) Tunnels(r Request) (all []string) {
 
 		// Ask for the rule's own destinations, so that only its other limits decide.
 		r.Tunnels = one.tunnels
-		if _, problem := one.check(&r); problem == "" {
+		if _, problem := one.check(&r); problem.text == "" {
 			all = append(all, one.tunnels...)
 		}
 	}

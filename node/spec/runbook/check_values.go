@@ -225,7 +225,7 @@ func (r *reader) checkDocumentParameters(at document.Spot, given map[string]any,
 			r.Fail(at.Key(key), "unknown parameter of %s: %s", name, suggest(key, declared))
 		case len(referencesIn(given[key])) == 0:
 			err := p.Check(Value{Data: given[key]}.Texts())
-			if err != nil && strings.Contains(err.Error(), secondsPattern) {
+			if mismatch, ok := errors.AsType[document.PatternError](err); ok && strings.HasPrefix(mismatch.Pattern, secondsPattern) {
 				r.Fail(at.Key(key), "expected 5 to 172800 seconds")
 			} else if err != nil {
 				r.Fail(at.Key(key), "%v", err)

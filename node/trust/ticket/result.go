@@ -33,6 +33,10 @@ type Result struct {
 	Detail     fleet.Digest `msgpack:"d"` // digest of the detail blob; zero if there is none
 	DetailSize uint32       `msgpack:"z"`
 	Reason     string       `msgpack:"r"` // human-readable; at most 256 bytes
+
+	// Voters below feature level 8 reject a result that has one of these.
+	ReasonCodes []fleet.ReasonCode `msgpack:"rc,omitempty"`
+	PatchRemark *fleet.PatchRemark `msgpack:"pr,omitempty"`
 }
 
 type result struct {
@@ -65,6 +69,9 @@ func SignResult(agent identity.PrivateKey, r Result) []byte {
 	if len(r.Reason) > MaxReason {
 		r.Reason = strings.ToValidUTF8(r.Reason[:MaxReason], "") // drops a character that the cut splits
 	}
+	if r.PatchRemark != nil {
+		r.PatchRemark = new(r.PatchRemark.Shortened())
+	}
 
 	payload := r.Encode()
 	return identity.EncodeSigned(payload, agent.Sign(identity.UseResult, payload))
@@ -90,6 +97,9 @@ func ParseResult(b []byte) (*SignedResult, error) {
 	}
 	if len(r.Reason) > MaxReason || !utf8.ValidString(r.Reason) {
 		return nil, resultCodec.errMalformed("the reason must be valid UTF-8 of at most %d bytes", MaxReason)
+	}
+	if err := fleet.CheckReasonCodes(r.ReasonCodes, r.PatchRemark); err != nil {
+		return nil, resultCodec.errMalformed("%w", err)
 	}
 	if r.Started < 0 || r.Ended < 0 {
 		return nil, resultCodec.errMalformed("a time is negative")

@@ -1,6 +1,9 @@
 package ticket
 
 import (
+	"math"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,7 +20,7 @@ func TestResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Result != want {
+	if !reflect.DeepEqual(s.Result, want) {
 		t.Errorf("got %+v, want %+v", s.Result, want)
 	}
 	if err := s.Verify(agent.Public()); err != nil {
@@ -92,4 +95,56 @@ func TestParseResultRefuses(t *testing.T) {
 	testcheck.Error(t, err, fleet.TooLarge, "limit")
 	_, err = ParseResult(nil)
 	testcheck.Error(t, err, fleet.Invalid, "")
+}
+
+func TestSignatureCoversCodesAndRemark(t *testing.T) {
+	agent := testKey(40)
+	signed := testResult()
+	signed.ReasonCodes = []fleet.ReasonCode{fleet.OutputCut}
+	signed.PatchRemark = &fleet.PatchRemark{Left: "needs a reboot", LeftCode: fleet.RebootPending}
+	s, err := ParseResult(SignResult(agent, signed))
+	testcheck.NoError(t, err)
+	if !reflect.DeepEqual(s.Result, signed) {
+		t.Errorf("got %+v, want %+v", s.Result, signed)
+	}
+
+	withoutCodes, withoutRemark := signed, signed
+	withoutCodes.ReasonCodes = nil
+	withoutRemark.PatchRemark = nil
+	for _, changed := range []Result{withoutCodes, withoutRemark} {
+		if ResultSignedBy(agent.Public(), changed.Encode(), s.Signature) {
+			t.Errorf("the signature also fits %+v", changed)
+		}
+	}
+}
+
+// Relays and voters drop a result that exceeds MaxResult, so its command would never end.
+func TestLargestResultFits(t *testing.T) {
+	r := testResult()
+	r.Attempt, r.Index, r.DetailSize, r.Code = math.MaxUint32, math.MaxUint32, math.MaxUint32, math.MinInt32
+	r.Reason = strings.Repeat("é", 1000)
+	r.ReasonCodes = []fleet.ReasonCode{fleet.StepsSkipped, fleet.OtherPlatform, fleet.NoStepRan, fleet.StepUnsupported, fleet.OutputCut}
+	r.PatchRemark = &fleet.PatchRemark{
+		Canary: true, Rebooted: true, LeftCode: fleet.SnapshotIncomplete,
+		Unmatched: slices.Repeat([]string{strings.Repeat("p", 33)}, 100),
+		Left:      strings.Repeat("é\xff", 1000),
+	}
+
+	_, err := ParseResult(SignResult(testKey(40), r))
+
+	testcheck.NoError(t, err)
+}
+
+func TestParseResultRefusesInvalidCodes(t *testing.T) {
+	for want, codes := range map[string][]fleet.ReasonCode{
+		"invalid reason code": {"Host\x1b[2J"},
+		"exceed the limit":    slices.Repeat([]fleet.ReasonCode{"A"}, 9),
+	} {
+		r := testResult()
+		r.ReasonCodes = codes
+
+		_, err := ParseResult(SignResult(testKey(40), r))
+
+		testcheck.Error(t, err, fleet.Invalid, want)
+	}
 }

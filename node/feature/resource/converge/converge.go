@@ -55,7 +55,7 @@ func RunLimited(ctx context.Context, t *runcmd.Task, steps []*document.Step, run
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}
 	case skipped:
-		return runcmd.Outcome{State: fleet.Success, Skipped: true, Reason: fleet.ReasonSkipped + string(reason)}
+		return runcmd.Skip("%s", string(reason))
 	case ctx.Err() != nil:
 		return runcmd.StoppedOutcome(ctx, -1)
 	case errors.Is(err, ErrReboot):

@@ -1,0 +1,104 @@
+package fleet
+
+// A command names the capabilities that it needs, and each host advertises those that it has. The leader
+// does not send a command to a host that lacks one. A host also checks for itself, because what the leader
+// knows may be out of date.
+
+import (
+	"fmt"
+	"slices"
+
+	"fleet/node/compat"
+)
+
+// A Capability is something that the agents of older releases cannot do. Commands store its name.
+type Capability string
+
+// Known capabilities.
+const (
+	CanUseStoredValues Capability = "StoredValues"
+	CanCheck           Capability = "Checks"
+	CanTunnel          Capability = "Tunnels"
+	CanCheckPackages   Capability = "PackageChecks"
+	CanDryRun          Capability = "DryRuns"
+	CanRunHooks        Capability = "Hooks"
+	CanQuote           Capability = "Quoting"
+	CanReleaseDrain    Capability = "ReleaseDrain"
+	CanBeAbandoned     Capability = "Abandonment" // it does not start an interrupted scan again; see AbandonOffline
+)
+
+type capabilityEntry struct {
+	capability Capability
+	purpose    string // completes "the host needs an upgrade for"
+}
+
+// capabilities lists what this release can do. A position is a bit of a CapabilitySet: append only.
+var capabilities = []capabilityEntry{
+	{CanUseStoredValues, "stored lists, secrets without a leading / and escaped values"},
+	{CanCheck, "checks that change nothing"},
+	{CanTunnel, "tunnels"},
+	{CanCheckPackages, "checks of software packages"},
+	{CanDryRun, "dry runs"},
+	{CanRunHooks, "the scripts Before, After and Health"},
+	{CanQuote, "values that contain shell syntax"},
+	{CanReleaseDrain, "releasing a drained host"},
+	{CanBeAbandoned, "abandoning a scan"},
+}
+
+// position returns the index in capabilities, or -1 if only a newer release has c.
+func (c Capability) position() int {
+	return slices.IndexFunc(capabilities, func(e capabilityEntry) bool { return e.capability == c })
+}
+
+// Known reports whether this release has the capability.
+func (c Capability) Known() bool { return c.position() >= 0 }
+
+// UpgradeReason returns the reason of a host that lacks the capability.
+func (c Capability) UpgradeReason() string {
+	purpose := fmt.Sprintf("%+.20q", string(c)) // the sender chose it
+	if c.Known() {
+		purpose = capabilities[c.position()].purpose
+	}
+	return "the host needs an upgrade for " + purpose + compat.MarkerNote(string(c))
+}
+
+// A CapabilitySet is what a host advertises in its heartbeats. Releases before 0.6.0 leave it empty.
+type CapabilitySet uint64
+
+// OwnCapabilities returns the set of this release.
+func OwnCapabilities() CapabilitySet { return 1<<len(capabilities) - 1 }
+
+// Lacks reports whether a host is known not to have a capability. version is that of its agent.
+func (s CapabilitySet) Lacks(c Capability, version string) bool {
+	switch {
+	case s == 0:
+		return !compat.Supports(version, string(c))
+	case !c.Known():
+		return false // the host may be newer than this voter
+	}
+	return s&(1<<c.position()) == 0
+}
+
+// NeedsParameter is the reserved parameter in which a command lists the capabilities that it needs.
+const NeedsParameter = compat.NeedsParameter
+
+// NeededCapabilities returns what a command with these parameters needs.
+func NeededCapabilities(parameters map[string][]string) (needs []Capability) {
+	for _, name := range parameters[NeedsParameter] {
+		needs = append(needs, Capability(name))
+	}
+	for _, marker := range compat.Markers {
+		if _, marked := parameters[marker.Parameter]; marked {
+			needs = append(needs, Capability(marker.Capability))
+		}
+	}
+	return needs
+}
+
+// RequireCapability adds a capability to those that a command needs. It must be one that release 0.5.0
+// lacks, because that release refuses every command with NeedsParameter.
+func RequireCapability(parameters map[string][]string, c Capability) {
+	if names := parameters[NeedsParameter]; !slices.Contains(names, string(c)) {
+		parameters[NeedsParameter] = append(slices.Clip(names), string(c))
+	}
+}
