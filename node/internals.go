@@ -94,10 +94,10 @@ type Internals struct {
 	// Commands and parts.
 	Commands      *receiver.Orders
 	Plugins       func() runcmd.Plugins
-	Upgrades      *upgradestep.Program
+	Upgrades      *upgradestep.Upgrader
 	Patches       *patch.Part
 	Inventory     *inventory.Inventory
-	ParamEndpoint *paramendpoint.Apps
+	ParamEndpoint *paramendpoint.Endpoint
 	Associations  *statemanager.Reconciler
 }
 

@@ -115,11 +115,11 @@ type Node struct {
 	commands      *receiver.Orders
 	direct        atomic.Bool // disables relays while this host leads, for comparisons in tests
 	parts         []part.Named
-	upgrades      *upgradestep.Program
+	upgrades      *upgradestep.Upgrader
 	patches       *patch.Part
 	files         *filestore.Store
 	inventory     *inventory.Inventory
-	paramEndpoint *paramendpoint.Apps
+	paramEndpoint *paramendpoint.Endpoint
 	accounts      *personalaccounts.Part
 	associations  *statemanager.Reconciler
 }
@@ -330,8 +330,8 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Personal:   n.accounts,
 		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,
-		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.TailLevel },
-		SignCodes:  func() bool { return n.fleetView.LastReply().Level >= entry.TrustLevel },
+		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.Level6 },
+		SignCodes:  func() bool { return n.fleetView.LastReply().Level >= entry.Level8 },
 	}
 	return receiver.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }

@@ -21,7 +21,7 @@ func (w *world) serviceLease(who string, seconds int64, roles ...string) *entry.
 // checkFormats restores the state, and a backup for each released client.
 func (w *world) checkFormats(t *testing.T) {
 	mustRoundTrip(t, w.fsm)
-	for _, level := range []uint32{EnvelopeLevel, entry.RoleLevel} {
+	for _, level := range []uint32{entry.Level4, entry.Level5} {
 		envelope, err := restore(envelopeOf(t, w.fsm, level)) // its view may have a lower level
 		testcheck.NoError(t, err)
 		complete, err := envelope.Unwrap()
@@ -36,7 +36,7 @@ func (w *world) checkFormats(t *testing.T) {
 		}
 		for _, a := range view.Appointments() {
 			for _, content := range a.Contents {
-				if entry.NeedsAccessLevel(content) {
+				if entry.NamesAccessFields(content) {
 					t.Errorf("the view for level %d has the role %s", level, content)
 				}
 			}
@@ -46,7 +46,7 @@ func (w *world) checkFormats(t *testing.T) {
 
 func TestAccessLimitsNeedTheirLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.must(w.putOperator("bot", entry.PutOperatorV1{Service: true, Roles: []string{"viewer"}}))
 	session := fleet.AccessRule{Operations: []string{policy.StartSession}}
 	for _, body := range []authority{

@@ -73,7 +73,7 @@ func (l *accessLog) changeAccess() {
 	who, anyOperator := oneOf(l, "ada", "ada", l.signer()), l.operators[l.recent(len(l.operators), 3)]
 	name, _ := nameAndKey(anyOperator)
 	put := entry.PutOperatorV1{Roles: l.roles(), Until: oneOf(l, 0, 0, 0, l.now/second+7200)}
-	if l.IntN(4) == 0 || l.fsm.Store().Features() < entry.RoleLevel {
+	if l.IntN(4) == 0 || l.fsm.Store().Features() < entry.Level5 {
 		put.Roles, put.May = nil, append([]string{"CreateLease"}, hostOperations[l.IntN(3):]...)
 	}
 	switch l.IntN(10) {
@@ -229,7 +229,7 @@ func (l *accessLog) schedule() {
 }
 
 func (l *accessLog) next() {
-	if l.fsm.Store().Features() >= entry.WindowLevel && l.IntN(4) == 0 {
+	if l.fsm.Store().Features() >= entry.Level5 && l.IntN(4) == 0 {
 		l.changeWindows()
 		l.schedule()
 	}
@@ -303,7 +303,7 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 		if l.replicaAt(len(l.log)).Hash() != l.fsm.Hash() {
 			t.Fatalf("seed %d: a replica that never restored has a different state", seed)
 		}
-		checkEnvelope(t, l.fsm, EnvelopeLevel)
+		checkEnvelope(t, l.fsm, entry.Level4)
 
 		for _, row := range l.fsm.Store().Requests() {
 			if row.Proof == nil {

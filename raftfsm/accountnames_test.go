@@ -71,7 +71,7 @@ func TestGroupsOfRolesAreNotAccountNames(t *testing.T) {
 // An account from release 0.5.0 keeps its name, also on a replica that learns of it from a snapshot.
 func TestAccountsKeepTheirNamesAfterTheUpgrade(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.PersonalAccountLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	w.must(w.role("people", personalRule("")))
 	w.grant("lead", personalRule(""), rule("", "PutOperator"))
 	w.allow("lead", w.holder("maya", "people"))
@@ -156,5 +156,5 @@ func TestAccountsOutliveTheirLogins(t *testing.T) {
 	if got := len(follower.Store().PersonalAccounts()); got != len(people) {
 		t.Errorf("the follower has %d accounts, want %d", got, len(people))
 	}
-	checkEnvelope(t, w.fsm, entry.TrustLevel-1)
+	checkEnvelope(t, w.fsm, entry.Level8-1)
 }

@@ -38,7 +38,7 @@ func createActivation(s *step, e *entry.CreateActivation, op *fleet.Operator) (s
 // checkSSMFields rejects the fields that are stored for SSM clients until the feature level
 // allows them, as older voters do.
 func (s *step) checkSSMFields(request []byte) error {
-	if s.Features() < entry.RoleLevel && entry.NeedsRoleLevel(request) {
+	if s.Features() < entry.Level5 && entry.NamesRoleFields(request) {
 		return s.requireRoles()
 	}
 	return nil

@@ -87,14 +87,14 @@ func TestActivationEndsWhenItsTermsSay(t *testing.T) {
 // the same until all voters are upgraded.
 func TestRemovalEndsActivationsFromTrustLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8 - 1})
 	w.must(w.holder("boss", "admin"))
 	w.allow("boss", w.activate(10, "role=web"))
 	w.must(w.dismiss("boss"))
 
 	w.must(w.join(10, 20))
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8})
 	w.refused(w.join(10, 21), fleet.Denied)
 	mustRoundTrip(t, w.fsm)
 }

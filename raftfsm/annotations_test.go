@@ -17,13 +17,13 @@ func (w *world) annotate(expect uint32, set map[string]string, drop ...string) *
 	return w.define("", i)
 }
 
-// Voters below RoleLevel reject the annotation fields even if they are null or empty, so this
+// Voters below Level5 reject the annotation fields even if they are null or empty, so this
 // release must not treat such values as absent.
 func TestEmptyAnnotationsNeedTheLevel(t *testing.T) {
 	for _, field := range []string{`"Annotations": null`, `"Annotations": {}`, `"DropAnnotations":null`, `"DropAnnotations": []`, `"Labels": null`} {
 		req, err := entry.ParseDefine(fmt.Appendf(nil, `{"Items": [{"Name": "null", "SHA256": "%s", %s}]}`, fleet.Sum(nil), field))
-		if accepted := err == nil && !req.NeedsRoleLevel(); accepted == strings.Contains(field, "Annotations") {
-			t.Errorf("%s: accepted below RoleLevel: %t (%v)", field, accepted, err)
+		if accepted := err == nil && !req.NamesRoleFields(); accepted == strings.Contains(field, "Annotations") {
+			t.Errorf("%s: accepted below Level5: %t (%v)", field, accepted, err)
 		}
 	}
 }
@@ -32,7 +32,7 @@ func TestEmptyAnnotationsNeedTheLevel(t *testing.T) {
 // still prove something, and are dropped when the definition is removed.
 func TestAnnotations(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5 - 1})
 	w.must(w.define("one", item("a", 0, "one")))
 	w.refused(w.annotate(1, map[string]string{"k": "v"}), fleet.Unavailable)
 	w.level()

@@ -80,7 +80,7 @@ var unauditedKinds = map[entry.Kind]string{
 func TestAuditGolden(t *testing.T) {
 	full, w := fullWorld(t), newWorld(t)
 	trail, audited := w.keepTrail(), map[entry.Kind]bool{}
-	w.must(&entry.Features{Stamp: w.now, Level: entry.AuditLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	audited[entry.KindFeatures] = len(trail.lines) > 0
 
 	for _, b := range full.log[1:] {
@@ -351,7 +351,7 @@ func TestChangesAreSorted(t *testing.T) {
 
 // BenchmarkAuditApply measures Apply alone for a signed command. Level 4 has no audit trail.
 func BenchmarkAuditApply(b *testing.B) {
-	for _, level := range []uint32{4, entry.AuditLevel} {
+	for _, level := range []uint32{4, entry.Level5} {
 		b.Run(fmt.Sprint("level=", level), func(b *testing.B) {
 			w := newWorld(b)
 			w.quick = true

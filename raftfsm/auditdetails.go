@@ -76,7 +76,7 @@ var notificationFields = []auditedField{
 	{"Description", verbatim},
 }
 
-// sinkLevelFields replaces notificationFields from entry.SinkLevel.
+// sinkLevelFields replaces notificationFields from entry.Level6.
 var sinkLevelFields = slices.Concat([]auditedField{{"Teams.URL", origin}}, notificationFields,
 	[]auditedField{{"Syslog.Framing", verbatim}, {"ClientCert", hidden}, {"ClientKey", hidden}})
 
@@ -88,10 +88,10 @@ func describeNotification(content []byte, level uint32) string {
 	}
 
 	fields := notificationFields
-	if level >= entry.SinkLevel {
+	if level >= entry.Level6 {
 		fields = sinkLevelFields
 	}
-	if level >= entry.DataSyncLevel {
+	if level >= entry.Level7 {
 		fields = slices.Concat(fields, []auditedField{{"S3.Inventory", verbatim}})
 	}
 

@@ -33,7 +33,7 @@ func TestDefinitionContentInTheTrail(t *testing.T) {
 func TestSinkLevelFieldsInTheTrail(t *testing.T) {
 	content := []byte(`{"Teams":{"URL":"https://h/token"},"Syslog":{"Framing":"newline"},"ClientCert":"PEM","ClientKey":"token"}`)
 	for level, want := range map[uint32]string{
-		entry.SinkLevel - 1: "", entry.SinkLevel: "Teams.URL=https://h/… Syslog.Framing=newline ClientCert=(hidden) ClientKey=(hidden)",
+		entry.Level6 - 1: "", entry.Level6: "Teams.URL=https://h/… Syslog.Framing=newline ClientCert=(hidden) ClientKey=(hidden)",
 	} {
 		if got := describeNotification(content, level); got != want {
 			t.Errorf("level %d: got %q, want %q", level, got, want)

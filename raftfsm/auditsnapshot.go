@@ -45,7 +45,7 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 // delivery state of a notification.
 func (r *restorer) checkAudit() error {
 	head, known := r.step.Audit(), r.old.Audit()
-	if head.Seq != 0 && r.step.Features() < entry.AuditLevel {
+	if head.Seq != 0 && r.step.Features() < entry.Level5 {
 		return fmt.Errorf("the snapshot has an audit trail at feature level %d", r.step.Features())
 	}
 
@@ -55,7 +55,7 @@ func (r *restorer) checkAudit() error {
 		return fmt.Errorf("the snapshot's audit trail does not continue line %d", known.Seq)
 	}
 
-	if r.step.Features() < entry.AuditLevel {
+	if r.step.Features() < entry.Level5 {
 		return nil
 	}
 

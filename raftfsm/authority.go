@@ -61,13 +61,6 @@ func rootLookup(v state.View, oldest *identity.Trust) principalLookup {
 	}
 }
 
-// Feature levels at which existing entry kinds gained new behavior.
-const (
-	ownCancelLevel          = 4 // SendCommand also permits canceling one's own commands
-	sessionLevel            = 4 // session permissions allow the commands that open sessions
-	idempotentOperatorLevel = 4 // repeating an operator change or removal is not an error
-)
-
 // principalLookup returns the operator or lease that has a name and a key.
 type principalLookup = func(fleet.OperatorName, fleet.KeyID) (*fleet.Operator, error)
 
@@ -176,10 +169,10 @@ func isOperationAllowed(op *fleet.Operator, operation string, level uint32, requ
 		}
 		return false
 
-	case operation == entry.KindCancelCommand.Operation() && level >= ownCancelLevel:
+	case operation == entry.KindCancelCommand.Operation() && level >= entry.Level4:
 		return hasUnrestricted(op, entry.KindSendCommand.Operation()) || slices.ContainsFunc(op.May, entry.IsSessionPermission)
 
-	case operation == entry.KindSendCommand.Operation() && level >= sessionLevel:
+	case operation == entry.KindSendCommand.Operation() && level >= entry.Level4:
 		return mayOpenSession(op, request)
 	}
 	return false

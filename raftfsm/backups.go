@@ -42,25 +42,25 @@ func mayBackUpKeys(op *fleet.Operator) error {
 var errBackupKeysLevel = fleet.Errorf(fleet.Conflict, "scheduled backups with keys require release 0.5.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
-// ErrBackupFilesLevel rejects a backup with stored files below entry.TrustLevel.
+// ErrBackupFilesLevel rejects a backup with stored files below entry.Level8.
 var ErrBackupFilesLevel = fleet.Errorf(fleet.Conflict, "backups with stored files require release 0.6.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
 // checkScheduleLevel rejects a request with a field that not all voters support yet. An older voter
 // rejects a field that it does not know, and all voters must reach the same result.
 func (s *step) checkScheduleLevel(request []byte) error {
-	if entry.NeedsRoleLevel(request) {
+	if entry.NamesRoleFields(request) {
 		if err := s.requireRoles(); err != nil {
 			return err
 		}
 	}
-	if entry.NamesAudit(request) && s.Features() < entry.RecoveryLevel {
-		return entry.ErrPatchLevel // both levels require the same release
+	if entry.NamesAudit(request) && s.Features() < entry.Level6 {
+		return entry.ErrNeedsLevel6 // both levels require the same release
 	}
-	if entry.NeedsBackupKeysLevel(request) && s.Features() < entry.BackupKeysLevel {
+	if entry.NamesBackupKeys(request) && s.Features() < entry.Level7 {
 		return errBackupKeysLevel
 	}
-	if entry.NeedsBackupFilesLevel(request) && s.Features() < entry.TrustLevel {
+	if entry.NamesBackupFiles(request) && s.Features() < entry.Level8 {
 		return ErrBackupFilesLevel
 	}
 	return nil

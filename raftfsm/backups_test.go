@@ -107,16 +107,16 @@ func TestScheduleWithKeys(t *testing.T) {
 		return &entry.ScheduleBackup{Authority: w.signs(name, key('O', n), "ScheduleBackup", "", req)}
 	}
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.refused(signedBy("eve", 3), fleet.Conflict)
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	w.refused(signedBy("bob", 2), fleet.Denied)
 	row := w.must(signedBy("eve", 3)).(*fleet.BackupSchedule)
 	if err := StillMayBackUp(w.fsm.Store().View, row); err != nil || !row.Keys {
 		t.Errorf("stored %+v, %v; want a schedule with keys that may run", row, err)
 	}
-	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "b")); level != entry.BackupKeysLevel {
+	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "b")); level != entry.Level7 {
 		t.Errorf("clients of level %d would get a request that they cannot parse", level)
 	}
 
@@ -128,7 +128,7 @@ func TestScheduleWithKeys(t *testing.T) {
 
 func TestScheduleWithAuditPausesWithoutRead(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.BackupKeysLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	w.must(w.appoint("bob", 2, "ScheduleBackup", "CreateBackup"))
 	req := entry.ScheduleBackupV1{Name: "b", Schedule: "rate(1 day)", Directory: "/b", Keep: 1, Recipients: []string{"age1bob"}, Audit: true}
 	row := w.must(&entry.ScheduleBackup{Authority: w.signs("bob", key('O', 2), "ScheduleBackup", "", req)}).(*fleet.BackupSchedule)
@@ -145,14 +145,14 @@ func TestScheduleWithFiles(t *testing.T) {
 	w := newWorld(t)
 	withFiles := func(r *entry.ScheduleBackupV1) { r.Files = true }
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8 - 1})
 	w.refused(w.backups("nightly", withFiles), fleet.Conflict)
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8})
 	if row := w.must(w.backups("nightly", withFiles)).(*fleet.BackupSchedule); !row.Files {
 		t.Errorf("stored %+v, want Files", row)
 	}
-	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "nightly")); level != entry.TrustLevel {
-		t.Errorf("the request has level %d, want %d", level, entry.TrustLevel)
+	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "nightly")); level != entry.Level8 {
+		t.Errorf("the request has level %d, want %d", level, entry.Level8)
 	}
 }

@@ -24,8 +24,8 @@ import (
 
 // applyChangeFragment collects a fragment, and applies the change if it is the last one.
 func applyChangeFragment(s *step, e *entry.Change) (any, error) {
-	if s.Features() < entry.ChangeLevel {
-		return nil, fleet.Errorf(fleet.Conflict, "a change requires feature level %d", entry.ChangeLevel)
+	if s.Features() < entry.Level7 {
+		return nil, fleet.Errorf(fleet.Conflict, "a change requires feature level %d", entry.Level7)
 	}
 	s.setTime(e.Stamp)
 
@@ -245,14 +245,14 @@ func (r *restorer) loadPartialChange(row *state.PartialChange) error {
 	if r.step.PartialChange() != nil {
 		return errDuplicateRow
 	}
-	if r.step.Features() < entry.ChangeLevel || len(row.Data) > entry.MaxChange {
+	if r.step.Features() < entry.Level7 || len(row.Data) > entry.MaxChange {
 		return errors.New("the partial change is too large, or the feature level does not support it")
 	}
 	r.step.PutPartialChange(row)
 	return nil
 }
 
-// singleRequest chooses one request of a change, for a snapshot in the format before entry.ChangeLevel,
+// singleRequest chooses one request of a change, for a snapshot in the format before entry.Level7,
 // which holds only one per log index. It prefers the request that changes roles (an appointment),
 // without which the whole snapshot would be invalid.
 func (s *snapshot) singleRequest(row *state.DefineRequest) *state.DefineRequest {

@@ -35,13 +35,13 @@ func (w *world) value(name, value string) *entry.Define {
 // goldenWorld has an entry of every kind. It ends with a whole change and the start of another.
 func goldenWorld(tb testing.TB) *world {
 	w := fullWorld(tb)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ChangeLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	basis := unchanged(fleet.WindowType, "nightly", 1)
 	w.must(w.changeOn(basis, w.value("/new", "1"), w.role("new", rule("", policy.SendCommand))))
 	w.must(w.expiring(parampolicy.Pending, w.now))
 	w.must(w.expireUnsigned())
 
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8})
 	w.must(w.expiring(parampolicy.Pending, w.now))
 	w.must(w.expire())
 
@@ -58,7 +58,7 @@ func unchanged(typ, name string, version uint32) fleet.ChangeBasis {
 // world.refused also checks that the state is unchanged.
 func TestChangeIsAllOrNothing(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ChangeLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.refused(w.changeOf(w.value("/a", "1")), fleet.Conflict)
 
 	w.level()
@@ -130,7 +130,7 @@ func TestChangeInFragments(t *testing.T) {
 
 	// A voter restarts between the fragments.
 	w.must(fragments[0])
-	if checkEnvelope(t, w.fsm, entry.ChangeLevel-1).Store().PartialChange() != nil {
+	if checkEnvelope(t, w.fsm, entry.Level7-1).Store().PartialChange() != nil {
 		t.Error("the view has a table that release 0.4.0 rejects")
 	}
 	restarted, err := restore(snapshotOf(t, w.fsm))
@@ -158,7 +158,7 @@ func TestChangeInSnapshots(t *testing.T) {
 		t.Error("the restored state differs")
 	}
 
-	for _, request := range checkEnvelope(t, w.fsm, entry.ChangeLevel-1).Store().DefineRequests() {
+	for _, request := range checkEnvelope(t, w.fsm, entry.Level7-1).Store().DefineRequests() {
 		if request.More != nil {
 			t.Error("the view has a field that release 0.4.0 rejects")
 		}
@@ -184,7 +184,7 @@ func TestChangeKeepsWhatRollbacksNeed(t *testing.T) {
 	}
 	w.must(w.changeOf(w.value("/old", "true"), w.defineAs(fleet.AssociationType, "s", encodeJSON(t, usesOld), nil)))
 	w.pass(w.beginRollout())
-	checkEnvelope(t, w.fsm, entry.ChangeLevel-1)
+	checkEnvelope(t, w.fsm, entry.Level7-1)
 
 	prune := w.defineAs(entry.ParameterType, "/old", nil, nil)
 	w.refused(w.changeOf(w.association("s"), prune), fleet.Conflict)

@@ -21,7 +21,7 @@ const countedStates = 11
 
 // sendCommand stores a new command with its document and signed request, and returns its ID.
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
-	if s.Features() >= entry.WindowLevel && fleet.IsDerivedID(e.ID) {
+	if s.Features() >= entry.Level5 && fleet.IsDerivedID(e.ID) {
 		return "", reservedID(e.ID)
 	}
 	c, err := s.commandOf(e, op, nil)
@@ -68,7 +68,7 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator, recorded []fl
 	if err := s.checkPatchRun(req, e.Request, op); err != nil {
 		return nil, err
 	}
-	if s.Features() < entry.TrustLevel && entry.NamesOnOffline(e.Request) {
+	if s.Features() < entry.Level8 && entry.NamesOnOffline(e.Request) {
 		return nil, errOnOfflineLevel
 	}
 

@@ -40,9 +40,9 @@ func (r *restorer) queuePermissionCheck(by *fleet.Operator, operation string, ro
 // checkConfined checks the labels in a snapshot, and then the stored requests against
 // the labels that each host can be proved to have had.
 func (r *restorer) checkConfined() error {
-	// Below entry.RoleLevel, label requests were not stored, so later changes cannot all be proved.
+	// Below entry.Level5, label requests were not stored, so later changes cannot all be proved.
 	var known *state.Store
-	if r.old.Features() >= entry.RoleLevel {
+	if r.old.Features() >= entry.Level5 {
 		known = r.old
 	}
 
@@ -111,7 +111,7 @@ func (c *confinement) checkStoredRequest(operation string, row *state.Request) e
 }
 
 // checkStoredCancel checks a cancellation in a snapshot. It skips removed hosts: nothing runs
-// on them, and their labels may be older than entry.RoleLevel.
+// on them, and their labels may be older than entry.Level5.
 func (c *confinement) checkStoredCancel(req *entry.CancelCommandV1) error {
 	cmd := c.Command(fleet.CommandID(req.CommandId))
 	if cmd == nil || c.SentBy(cmd, c.by) {

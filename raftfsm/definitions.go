@@ -30,18 +30,18 @@ func applyDefine(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}
-	if s.Features() >= entry.DigestLevel {
+	if s.Features() >= entry.Level7 {
 		if err := req.CheckDigests(); err != nil {
 			return "", err
 		}
 	}
 
-	if req.NeedsRoleLevel() {
+	if req.NamesRoleFields() {
 		if err := s.requireRoles(); err != nil {
 			return "", err
 		}
 	}
-	if e.Type == fleet.RoleType && s.Features() >= entry.RoleLevel {
+	if e.Type == fleet.RoleType && s.Features() >= entry.Level5 {
 		if err := s.defineRoles(e, op); err != nil {
 			return "", err
 		}
@@ -183,12 +183,12 @@ func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error 
 		// The default label pins a version; without it, the newest applies. ChangedSince detects changes
 		// by the log indexes of versions and labels, and a removed label has none, so record it here.
 		unpins := move.Label == fleet.DefaultLabel && move.From != noVersion && move.From != d.Newest().N
-		if unpins && s.Features() >= entry.GuardLevel {
+		if unpins && s.Features() >= entry.Level6 {
 			d.Unpinned = s.index
 		}
 
 		resumes := d.Type == fleet.AssociationType && move.Label == fleet.PausedLabel && move.From != noVersion
-		if resumes && s.Features() >= entry.TrustLevel {
+		if resumes && s.Features() >= entry.Level8 {
 			d.Resumed = s.stamp
 		}
 	}

@@ -52,7 +52,7 @@ func TestZeroDigestIsRejected(t *testing.T) {
 	empty := entry.DefineItemV1{Name: "empty", SHA256: fleet.Digest{}.String()}
 
 	// Released voters panic at such a role, so there is no result to stay compatible with.
-	w.must(&entry.Features{Stamp: w.now, Level: entry.DigestLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	request := entry.DefineV1{Items: []entry.DefineItemV1{empty}}
 	w.refused(&entry.Define{Authority: w.authority("DefineRole", "", request), Type: fleet.RoleType}, fleet.Invalid)
 
@@ -354,7 +354,7 @@ func TestUnpinnedDefinitions(t *testing.T) {
 	if at := w.fsm.Store().Definition("Document", "hello").Unpinned; at == 0 || !ChangedSince(w.fsm.Store().View, "Document", at-1) {
 		t.Errorf("the removal at index %d is not a change", at)
 	}
-	if d := checkEnvelope(t, w.fsm, entry.RoleLevel).Store().Definition("Document", "hello"); d == nil || d.Unpinned != 0 {
+	if d := checkEnvelope(t, w.fsm, entry.Level5).Store().Definition("Document", "hello"); d == nil || d.Unpinned != 0 {
 		t.Errorf("an older client gets %+v, want the definition without Unpinned", d)
 	}
 }

@@ -103,7 +103,7 @@ func (s *step) sendNewStepCommand(d *entry.Derived, added []fleet.ExecutionStep,
 }
 
 func (s *step) requireWindows() error {
-	if s.Features() < entry.WindowLevel {
+	if s.Features() < entry.Level5 {
 		return fleet.Errorf(fleet.Unavailable, "not all voters support maintenance windows and associations yet").
 			WithHint("upgrade them: fleet upgrade --help")
 	}

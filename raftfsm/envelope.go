@@ -29,9 +29,6 @@ import (
 )
 
 const (
-	// EnvelopeLevel is the lowest feature level of an envelope, that of release 0.2.0.
-	EnvelopeLevel uint32 = 4
-
 	// A chunk is chunkMagic, its number as u32 and up to chunkSize bytes.
 	chunkMagic = "FLEETENV"
 	chunkSize  = 1 << 20
@@ -77,7 +74,7 @@ func (s *snapshot) addToView(r *restorer, level uint32, included []string, table
 
 	// The view declares a level that the client supports, instead of the fleet's.
 	if table == tableFeatures {
-		r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
+		r.step.SetFeatures(max(level, entry.Level4), s.store.RolesSince())
 		return nil
 	}
 	if !slices.Contains(included, table) || rowLevel(row) > level {
@@ -95,7 +92,7 @@ func (s *snapshot) addToView(r *restorer, level uint32, included []string, table
 // downgrade returns a row without the parts that a lower feature level cannot read, if the view
 // cannot do without the row. It returns other rows unchanged.
 func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
-	if shard, ok := row.(*state.Shard); ok && level < entry.TrustLevel {
+	if shard, ok := row.(*state.Shard); ok && level < entry.Level8 {
 		return withoutReasonCodes(shard), nil
 	}
 	if table == tableTrust || table == tableSigning {
@@ -103,22 +100,22 @@ func (s *snapshot) downgrade(table string, row any, level uint32) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if level < entry.RecoveryLevel {
+		if level < entry.Level6 {
 			// These releases read only a trust.json that the fleet's first root key signed.
 			return &bytesRow{t.Legacy().Raw()}, nil
 		}
 	}
 
 	// Older releases store only one request for each log entry.
-	if request, ok := row.(*state.DefineRequest); ok && level < entry.ChangeLevel {
+	if request, ok := row.(*state.DefineRequest); ok && level < entry.Level7 {
 		return s.singleRequest(request), nil
 	}
 
 	// Older releases reject these fields. Omitting the whole row would orphan its requests.
-	if d, ok := row.(*fleet.Definition); ok && level < entry.TrustLevel {
+	if d, ok := row.(*fleet.Definition); ok && level < entry.Level8 {
 		legacy := *d
 		legacy.Resumed = 0
-		if level < entry.GuardLevel {
+		if level < entry.Level6 {
 			legacy.Unpinned = 0
 		}
 		return &legacy, nil

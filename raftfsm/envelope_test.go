@@ -78,11 +78,11 @@ func TestEnvelopeWithLevelSixDefinitions(t *testing.T) {
 		w.must(w.as("importer", w.defineAs(typ, "dec", []byte(typ), nil)))
 	}
 
-	for _, level := range []uint32{EnvelopeLevel, entry.RoleLevel} {
+	for _, level := range []uint32{entry.Level4, entry.Level5} {
 		view := checkEnvelope(t, w.fsm, level).Store()
 		for _, typ := range types {
-			if included := view.Definition(typ, "dec") != nil; included != (level == entry.RoleLevel) || len(view.Nodes()) == 0 {
-				t.Errorf("level %d: the view has %d hosts, and includes the %s: %v; want hosts, and the definition only at RoleLevel",
+			if included := view.Definition(typ, "dec") != nil; included != (level == entry.Level5) || len(view.Nodes()) == 0 {
+				t.Errorf("level %d: the view has %d hosts, and includes the %s: %v; want hosts, and the definition only at Level5",
 					level, len(view.Nodes()), typ, included)
 			}
 		}
@@ -105,12 +105,12 @@ func TestEnvelopeWithInconsistentView(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.hosts(3)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.must(w.createReplacing(9, 2))
 	w.must(w.join(9, 9))
 	w.must(w.holder("lin", "admin"))
 	w.must(w.as("lin", w.remove(9)))
-	if hosts := checkEnvelope(t, w.fsm, EnvelopeLevel).Store().Nodes(); len(hosts) != 0 {
+	if hosts := checkEnvelope(t, w.fsm, entry.Level4).Store().Nodes(); len(hosts) != 0 {
 		t.Errorf("got %d hosts, want the minimal view", len(hosts))
 	}
 }
@@ -122,9 +122,9 @@ func TestEnvelopeChunks(t *testing.T) {
 	txn := f.Store().Write()
 	txn.PutContent(bytes.Repeat([]byte("0123456"), chunkSize/2))
 	txn.Commit()
-	checkEnvelope(t, f, EnvelopeLevel)
+	checkEnvelope(t, f, entry.Level4)
 
-	view, err := restore(rewrite(t, envelopeOf(t, f, EnvelopeLevel), edit(t, tableContents, func(row *bytesRow) bool {
+	view, err := restore(rewrite(t, envelopeOf(t, f, entry.Level4), edit(t, tableContents, func(row *bytesRow) bool {
 		return !bytes.HasPrefix(row.Bytes, []byte(chunkMagic+"\x00\x00\x00\x02"))
 	})))
 	testcheck.NoError(t, err)
@@ -137,8 +137,8 @@ func TestStoredEnvelope(t *testing.T) {
 	t.Parallel()
 	want, err := restore(readHex(t, "testdata/corpus/0.3.0/snapshot.hex"))
 	testcheck.NoError(t, err)
-	testcheck.Golden(t, "envelope.sha256", fmt.Appendln(nil, fleet.Sum(envelopeOf(t, want, EnvelopeLevel))))
-	checkEnvelope(t, want, EnvelopeLevel)
+	testcheck.Golden(t, "envelope.sha256", fmt.Appendln(nil, fleet.Sum(envelopeOf(t, want, entry.Level4))))
+	checkEnvelope(t, want, entry.Level4)
 }
 
 // Released clients reject unknown fields in a view, which would stop their backups.
@@ -172,7 +172,7 @@ func TestViewFields(t *testing.T) {
 	}
 
 	// A view consists of rows, and of the signed requests in them.
-	view := &snapshot{store: checkEnvelope(t, fullWorld(t).fsm, entry.RoleLevel).Store()}
+	view := &snapshot{store: checkEnvelope(t, fullWorld(t).fsm, entry.Level5).Store()}
 	testcheck.NoError(t, view.emit(func(_ string, row any) error {
 		walk(reflect.TypeOf(row), "msgpack")
 		return nil

@@ -5,7 +5,7 @@ package raftfsm
 //
 // Each addition to the stored state has a feature level, and each release supports the levels up to
 // its own. A row's level is that of the newest field or value that it uses. For example, a command
-// with an extended deadline has entry.ExtendLevel, so the views for lower levels omit it.
+// with an extended deadline has entry.Level7, so the views for lower levels omit it.
 
 import (
 	"slices"
@@ -21,11 +21,11 @@ import (
 // tables are never included.
 var viewTables = map[uint32][]string{
 	entry.BaseLevel: {tableApplied, tableFleet, tableTrust, tableClock, tableOperators},
-	EnvelopeLevel: {
+	entry.Level4: {
 		tableAppoint, tableRequests, tableActivations, tableNodes, tableRemovals,
 		tableContents, tableCommands, tableShards, tableTargets,
 	},
-	entry.RoleLevel: {
+	entry.Level5: {
 		tableLeases, tableSigning, tableExecutions, tableAudit,
 		tableDeliveries, tableDefines, tableDefined, tableDefinitions,
 	},
@@ -56,13 +56,13 @@ func rowLevel(row any) uint32 {
 func appointmentLevel(row *state.Appointment) uint32 {
 	switch {
 	case slices.ContainsFunc(row.Contents, policy.LimitsPackages):
-		return entry.TrustLevel
-	case slices.ContainsFunc(row.Contents, entry.NeedsPersonalAccountLevel):
-		return entry.PersonalAccountLevel
-	case slices.ContainsFunc(row.Contents, entry.NeedsAccessLevel):
-		return entry.AccessLevel
-	case row.Kind == entry.KindDefine, entry.NeedsRoleLevel(row.Request):
-		return max(row.Kind.Level(), entry.RoleLevel)
+		return entry.Level8
+	case slices.ContainsFunc(row.Contents, entry.NamesPersonalAccount):
+		return entry.Level7
+	case slices.ContainsFunc(row.Contents, entry.NamesAccessFields):
+		return entry.Level6
+	case row.Kind == entry.KindDefine, entry.NamesRoleFields(row.Request):
+		return max(row.Kind.Level(), entry.Level5)
 	}
 	return row.Kind.Level()
 }
@@ -70,17 +70,17 @@ func appointmentLevel(row *state.Appointment) uint32 {
 func defineRequestLevel(row *state.DefineRequest) uint32 {
 	switch {
 	case isSignedExpiry(row):
-		return entry.TrustLevel
+		return entry.Level8
 	case row.Attestation != nil:
-		return entry.RunbookCallsLevel
+		return entry.Level7
 	}
 	return entry.BaseLevel
 }
 
 func leaseLevel(row *state.Lease) uint32 {
 	withdrawn := row.Withdrawn != 0 && row.Login == nil // at lower levels, only logins are withdrawn
-	if row.Creator != "" || withdrawn || entry.NeedsAccessLevel(row.Request) {
-		return entry.AccessLevel
+	if row.Creator != "" || withdrawn || entry.NamesAccessFields(row.Request) {
+		return entry.Level6
 	}
 	return entry.BaseLevel
 }
@@ -92,30 +92,30 @@ func requestLevel(row *state.Request) uint32 {
 
 	switch {
 	case isCommand && (entry.NamesCapabilities(row.Request) || entry.NamesOnOffline(row.Request)):
-		return entry.TrustLevel
-	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupFilesLevel(row.Request):
-		return entry.TrustLevel
-	case isCommand && entry.NeedsPersonalAccountLevel(row.Request):
-		return entry.PersonalAccountLevel
-	case isCommand && entry.NeedsPackageCheckLevel(row.Request):
-		return entry.PackageCheckLevel
-	case isCommand && entry.NeedsPatchRunLevel(row.Request):
-		return entry.PatchRunLevel
-	case row.Kind == entry.KindScheduleBackup && entry.NeedsBackupKeysLevel(row.Request):
-		return entry.BackupKeysLevel
-	case isSignal && entry.NeedsRoundLevel(row.Request):
-		return entry.RoundLevel
+		return entry.Level8
+	case row.Kind == entry.KindScheduleBackup && entry.NamesBackupFiles(row.Request):
+		return entry.Level8
+	case isCommand && entry.NamesPersonalAccount(row.Request):
+		return entry.Level7
+	case isCommand && entry.MarksPackageCheck(row.Request):
+		return entry.Level7
+	case isCommand && entry.NamesPatchRun(row.Request):
+		return entry.Level7
+	case row.Kind == entry.KindScheduleBackup && entry.NamesBackupKeys(row.Request):
+		return entry.Level7
+	case isSignal && entry.NamesPackedHosts(row.Request):
+		return entry.Level6
 	case isSignal && action == fleet.SignalForceStop:
-		return entry.RunbookLevel
-	case isCommand && entry.NeedsDestinationLevel(row.Request):
-		return entry.DestinationLevel
-	case isCommand && entry.NeedsAccessLevel(row.Request):
-		return entry.AccessLevel
+		return entry.Level6
+	case isCommand && entry.NamesDestinations(row.Request):
+		return entry.Level6
+	case isCommand && entry.NamesAccessFields(row.Request):
+		return entry.Level6
 	case row.Kind == entry.KindScheduleBackup && entry.NamesAudit(row.Request):
-		return entry.RecoveryLevel
-	case row.Kind == entry.KindAddTags, row.Kind == entry.KindCancelCommand, entry.NeedsRoleLevel(row.Request):
+		return entry.Level6
+	case row.Kind == entry.KindAddTags, row.Kind == entry.KindCancelCommand, entry.NamesRoleFields(row.Request):
 		// A cancellation is invalid without its command, which the view may lack.
-		return max(row.Kind.Level(), entry.RoleLevel)
+		return max(row.Kind.Level(), entry.Level5)
 	}
 	return row.Kind.Level()
 }
@@ -123,19 +123,19 @@ func requestLevel(row *state.Request) uint32 {
 func executionLevel(row *state.Execution) uint32 {
 	switch {
 	case row.Tolerated, row.ReasonCode != "":
-		return entry.TrustLevel
+		return entry.Level8
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.ReasonCode != "" }):
-		return entry.TrustLevel
+		return entry.Level8
 	case row.LeftOut != nil:
-		return entry.CoverageLevel
+		return entry.Level6
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Round > 0 }):
-		return entry.RoundLevel
+		return entry.Level6
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Asked != "" }):
-		return entry.GuardLevel
+		return entry.Level6
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Turns }):
-		return entry.PatchLevel
+		return entry.Level6
 	case slices.ContainsFunc(row.Steps, func(s fleet.ExecutionStep) bool { return s.Protected || s.Lock != nil }):
-		return entry.RunbookLevel
+		return entry.Level6
 	}
 	return entry.BaseLevel
 }
@@ -143,19 +143,19 @@ func executionLevel(row *state.Execution) uint32 {
 func commandLevel(row *fleet.Command) uint32 {
 	switch {
 	case row.OnOffline != fleet.WaitForOffline:
-		return entry.TrustLevel
+		return entry.Level8
 	case row.ExtendedTo != 0:
-		return entry.ExtendLevel
+		return entry.Level7
 	case row.Personal != nil:
-		return entry.PersonalAccountLevel
+		return entry.Level7
 	case row.PatchRun != nil:
-		return entry.PatchRunLevel
+		return entry.Level7
 	case row.Destinations != "":
-		return entry.DestinationLevel
+		return entry.Level6
 	case row.Turns:
-		return entry.PatchLevel
+		return entry.Level6
 	case row.Open(): // an open command may depend on a cancel request
-		return entry.RoleLevel
+		return entry.Level5
 	}
 	return entry.BaseLevel
 }

@@ -43,7 +43,7 @@ func applyExpire(s *step, e *entry.Expire) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(e.NotAttempted) > 0 && s.Features() < entry.ExtendLevel {
+	if len(e.NotAttempted) > 0 && s.Features() < entry.Level7 {
 		return nil, errExtendLevel
 	}
 	if len(e.Offline) > 0 {

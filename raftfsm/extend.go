@@ -26,7 +26,7 @@ const (
 	extendWithin = 5 * time.Minute
 )
 
-var errExtendLevel = fleet.Errorf(fleet.Conflict, "the entry requires feature level %d", entry.ExtendLevel)
+var errExtendLevel = fleet.Errorf(fleet.Conflict, "the entry requires feature level %d", entry.Level7)
 
 // ExtendedDeadline returns the delivery deadline that an extension at the given stamp sets. It
 // returns false if the deadline of c cannot be extended then.
@@ -44,7 +44,7 @@ func ExtendedDeadline(v state.View, c *fleet.Command, stamp int64) (deadline int
 
 // ToleratesDelay reports whether the targets of c may get more time to start if fleet is late.
 func ToleratesDelay(v state.View, c *fleet.Command) bool {
-	if v.Features() < entry.ExtendLevel || c.Urgent() {
+	if v.Features() < entry.Level7 || c.Urgent() {
 		return false
 	}
 	if v.PredatesRestore(c.Created) {

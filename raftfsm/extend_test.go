@@ -89,7 +89,7 @@ func TestNoExtensionAfterATargetExpired(t *testing.T) {
 
 func TestExtensionsNeedTheirLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ExtendLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.hosts(2)
 	c := w.must(w.rateControlled(1, "1", "0")).(*fleet.Command)
 	w.must(w.stage(1, 0))
@@ -152,7 +152,7 @@ func TestExtensionWithinARun(t *testing.T) {
 		// The finished run must not reduce what older clients can verify in a backup.
 		w.endSteps(c.Execution)
 		w.must(w.derived(c.Execution, ""))
-		checkEnvelope(t, w.fsm, entry.ExtendLevel-1)
+		checkEnvelope(t, w.fsm, entry.Level7-1)
 	})
 
 	t.Run("a stopped run gets none", func(t *testing.T) {
@@ -176,7 +176,7 @@ func TestExtendedSnapshots(t *testing.T) {
 	_, err := restore(snapshot)
 	testcheck.NoError(t, err)
 
-	if view := checkEnvelope(t, w.fsm, entry.ExtendLevel-1); view.Store().Command(c.ID) != nil {
+	if view := checkEnvelope(t, w.fsm, entry.Level7-1); view.Store().Command(c.ID) != nil {
 		t.Error("the view for older clients has a row that they cannot read")
 	}
 

@@ -50,7 +50,7 @@ func TestGivingUp(t *testing.T) {
 
 func TestGivingUpIsRefused(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8 - 1})
 	w.refused(w.sendOnOffline(1, fleet.SkipOffline), fleet.Conflict)
 
 	w.level()

@@ -3,7 +3,7 @@ package raftfsm
 // Roles select hosts by label, so a voter that forged a label in a Raft snapshot could widen a
 // role. Restore therefore requires a proof for a label, which is one of:
 //
-//   - a signed AddTags request; these are stored from feature level entry.RoleLevel
+//   - a signed AddTags request; these are stored from feature level entry.Level5
 //   - the activation that the host joined with
 //   - the proof for the host that it replaced
 //
@@ -25,7 +25,7 @@ import (
 // updateLabelProofs updates the stored proofs after a host's labels have changed. added is the request
 // that set labels, or nil if labels were removed.
 func (s *step) updateLabelProofs(id fleet.NodeID, added *entry.Authority) error {
-	if s.Features() < entry.RoleLevel {
+	if s.Features() < entry.Level5 {
 		return nil
 	}
 	if added != nil {
@@ -249,7 +249,7 @@ func (p *labelProofs) hostsWithoutProof(label state.Label) (names []string) {
 	return names
 }
 
-// checkLabels verifies the labels in a snapshot. If this replica has reached entry.RoleLevel, its own
+// checkLabels verifies the labels in a snapshot. If this replica has reached entry.Level5, its own
 // state is the trusted one (proofs.known), and every label needs a proof. Otherwise only access labels
 // do, because the requests for other labels may date from before requests were stored.
 func (r *restorer) checkLabels(proofs *labelProofs) error {

@@ -103,10 +103,10 @@ func TestOnlyAdministratorsDefineProviders(t *testing.T) {
 
 func TestProviderFromBelowItsLevelIsIgnored(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.PackLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level4})
 	w.must(w.voters(0, 0, 6, 7))
 	w.must(w.provider("corp", "admin"))
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.reject(w.login("alice@corp", "admin"), `identity provider "corp" not found`)
 }
 

@@ -60,12 +60,12 @@ func (r *restorer) loadFeatures(row *featuresRow) error {
 	}
 
 	// The start time is set when the level is reached, and never changes.
-	hasRoles := row.Level >= entry.RoleLevel
+	hasRoles := row.Level >= entry.Level5
 	hasStart := row.RolesSince > 0
 	known := r.old.RolesSince()
 	moved := hasRoles && known != 0 && known != row.RolesSince
 	if hasRoles != hasStart || moved {
-		return fmt.Errorf("the snapshot has the wrong start time for feature level %d", entry.RoleLevel)
+		return fmt.Errorf("the snapshot has the wrong start time for feature level %d", entry.Level5)
 	}
 
 	r.step.SetFeatures(row.Level, row.RolesSince)

@@ -35,7 +35,7 @@ var errNoAudit = fleet.Errorf(fleet.Unavailable, "not all voters support the aud
 // applyNotes records a voter's observations in the audit trail, skipping duplicates.
 func applyNotes(s *step, e *entry.Notes) (any, error) {
 	s.setTime(e.Stamp)
-	if s.Features() < entry.AuditLevel {
+	if s.Features() < entry.Level5 {
 		return nil, errNoAudit
 	}
 	if _, err := s.FindNode(e.Voter); err != nil {
@@ -147,7 +147,7 @@ func (s *step) setCondition(head *state.Audit, n *entry.Note) bool {
 // A new notification starts at the end of the trail. An edited one keeps its position, so that
 // correcting its destination delivers the lines that were waiting.
 func (s *step) trackDelivery(d *fleet.Definition) {
-	if d.Type != fleet.NotificationType || s.Features() < entry.AuditLevel {
+	if d.Type != fleet.NotificationType || s.Features() < entry.Level5 {
 		return
 	}
 
@@ -178,17 +178,16 @@ func applyDelivered(s *step, e *entry.Delivered) (any, error) {
 // checkNotify checks that a command's notifications exist, and that all voters support them. req is
 // the parsed form of the JSON in request.
 func (s *step) checkNotify(req *entry.SendCommandV1, request []byte) error {
-	if s.Features() < entry.AuditLevel {
+	if s.Features() < entry.Level5 {
 		// All voters must reach the same decision, and older ones reject even "Notify": null as an unknown
-		// field. req cannot show that case, so look at the JSON. Notify is among the fields that
-		// NeedsRoleLevel looks for, because RoleLevel and AuditLevel are the same level.
-		sentAsNull := bytes.Contains(request, []byte("null")) && entry.NeedsRoleLevel(request)
+		// field. req cannot show that case, so look at the JSON.
+		sentAsNull := bytes.Contains(request, []byte("null")) && entry.NamesRoleFields(request)
 		if req.Notify != nil || sentAsNull {
 			return errNoAudit
 		}
 	}
-	if s.Features() < entry.DestinationLevel && entry.NeedsDestinationLevel(request) {
-		return entry.ErrPatchLevel // both levels require the same release
+	if s.Features() < entry.Level6 && entry.NamesDestinations(request) {
+		return entry.ErrNeedsLevel6 // both levels require the same release
 	}
 
 	for _, name := range req.Notify {

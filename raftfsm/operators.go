@@ -46,7 +46,7 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 
 	if old := s.Operator(o.Name); old != nil {
 		isRepeat := slices.Equal(old.Keys, o.Keys) && samePermissions(old, o)
-		if isRepeat && s.Features() >= idempotentOperatorLevel {
+		if isRepeat && s.Features() >= entry.Level4 {
 			return string(o.Name), nil
 		}
 		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
@@ -137,7 +137,7 @@ func putOperator(s *step, e *entry.PutOperator, by *fleet.Operator) (string, err
 	if err != nil {
 		return "", err
 	}
-	if entry.NeedsRoleLevel(e.Request) {
+	if entry.NamesRoleFields(e.Request) {
 		if err := s.requireRoles(); err != nil {
 			return "", err
 		}
@@ -242,7 +242,7 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	o := s.Operator(fleet.OperatorName(req.Name))
 	if o == nil {
 		revoked := slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name })
-		if revoked && s.Features() >= idempotentOperatorLevel {
+		if revoked && s.Features() >= entry.Level4 {
 			return req.Name, nil
 		}
 		return "", errNoOperator(s.View, fleet.OperatorName(req.Name))

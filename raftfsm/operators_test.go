@@ -284,10 +284,10 @@ func TestOwnCommandsCanBeCancelled(t *testing.T) {
 		return &entry.CancelCommand{Authority: w.signs("bob", bobs, "CancelCommand", "", entry.CancelCommandV1{CommandId: uuid(id)})}
 	}
 
-	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level4 - 1})
 	w.refused(cancel(1), fleet.Denied)
 
-	w.must(&entry.Features{Stamp: w.now, Level: ownCancelLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level4})
 	w.must(cancel(1))
 	wantErrorText(t, w.refused(cancel(2), fleet.Denied), "their own")
 	mustRoundTrip(t, w.fsm)
@@ -298,7 +298,7 @@ func TestOperatorChangesAreIdempotent(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.appoint("bob", 2, "SendCommand", "PutTarget"))
 	w.refused(w.appoint("bob", 2, "SendCommand", "PutTarget"), fleet.Conflict)
-	w.must(&entry.Features{Stamp: w.now, Level: idempotentOperatorLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level4})
 	before := len(w.fsm.Store().Appointments())
 	w.must(w.appoint("bob", 2, "PutTarget", "SendCommand"))
 	w.refused(w.appoint("bob", 2, "*"), fleet.Conflict)

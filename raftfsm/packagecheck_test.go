@@ -25,14 +25,14 @@ func TestPackageCheckUnderARole(t *testing.T) {
 	}
 
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.PackageCheckLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.must(w.role("narrow", allowing(nil)))
 	w.must(w.holder("wes", "narrow"))
 	w.refused(w.as("wes", w.send(1, mark)), fleet.Denied)
 
 	w.level()
 	w.must(w.as("wes", w.send(2, mark)))
-	view := checkEnvelope(t, w.fsm, entry.PackageCheckLevel-1).Store()
+	view := checkEnvelope(t, w.fsm, entry.Level7-1).Store()
 	if view.Request(entry.KindSendCommand, uuid(2)) != nil {
 		t.Error("the view has a command that release 0.4.0 denies")
 	}

@@ -33,7 +33,7 @@ func TestPackagePrefix(t *testing.T) {
 // Release 0.5.0 rejects a role that limits DefinePackage, so newer voters do too until the level rises.
 func TestPackagePrefixNeedsTrustLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8 - 1})
 	withDocuments := packagesWithPrefix("shop-")
 	withDocuments.Operations = append(withDocuments.Operations, "DefineDocument")
 
@@ -44,7 +44,7 @@ func TestPackagePrefixNeedsTrustLevel(t *testing.T) {
 	w.level()
 	w.must(w.role("shop", withDocuments))
 
-	view := checkEnvelope(t, w.fsm, entry.TrustLevel-1).Store()
+	view := checkEnvelope(t, w.fsm, entry.Level8-1).Store()
 	if view.Role("shop") != nil {
 		t.Error("the view for release 0.5.0 has the role, want it left out")
 	}

@@ -24,7 +24,7 @@ func TestPackedIDs(t *testing.T) {
 	send := func(n int, ids []byte) entry.Body {
 		return w.send(n, func(r *entry.SendCommandV1) { r.Targets, r.PackedInstanceIds = nil, ids })
 	}
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5 - 1})
 	w.refused(send(1, packed), fleet.Unavailable)
 	w.level()
 	if got, want := w.must(send(1, packed)).(*fleet.Command).Targets, []fleet.NodeID{nodes[0].ID, nodes[2].ID}; !slices.Equal(got, want) {
@@ -51,7 +51,7 @@ func TestPackedRollout(t *testing.T) {
 	w.refused(start(), fleet.Invalid)
 	w.level()
 	id := w.must(start()).(string)
-	if view := checkEnvelope(t, w.fsm, entry.RoleLevel).Store(); view.Signal(id, fleet.SignalStart) != nil || view.Execution(id) != nil {
+	if view := checkEnvelope(t, w.fsm, entry.Level5).Store(); view.Signal(id, fleet.SignalStart) != nil || view.Execution(id) != nil {
 		t.Error("the view for release 0.3.0 has a rollout that it cannot parse")
 	}
 	w.must(w.derived(id, ""))

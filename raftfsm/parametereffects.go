@@ -38,7 +38,7 @@ func MayPutParameter(by *fleet.Operator, name string) error {
 
 // checkParameterEffect returns an error if owner cannot store the requested version at stamp.
 func checkParameterEffect(v state.View, owner *fleet.Operator, request []byte, stamp int64) error {
-	if v.Features() < entry.RunbookCallsLevel {
+	if v.Features() < entry.Level7 {
 		return fleet.Errorf(fleet.Unavailable, "not all voters let runbooks store parameters yet")
 	}
 	item, err := parseParameterEffect(request)
@@ -92,9 +92,9 @@ func (s *step) storeParameter(effect *entry.Effect, sent *entry.DerivedEffect) e
 // loadParameterEffect verifies a snapshot's Define request that has an attestation. It is either a
 // runbook's new version, or the deletion of an expired parameter.
 func (r *restorer) loadParameterEffect(row *state.DefineRequest) error {
-	kind, level, parseItem := entry.KindDefine, entry.RunbookCallsLevel, parseParameterEffect
+	kind, level, parseItem := entry.KindDefine, entry.Level7, parseParameterEffect
 	if isSignedExpiry(row) {
-		kind, level, parseItem = entry.KindExpireParameter, entry.TrustLevel, parseExpiry
+		kind, level, parseItem = entry.KindExpireParameter, entry.Level8, parseExpiry
 	}
 	if r.step.Features() < level {
 		return errors.New("the feature level does not let voters sign this change of a parameter")

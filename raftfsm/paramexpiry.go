@@ -4,11 +4,11 @@ package raftfsm
 // the policy with a signed request, and it is stored in an annotation of the parameter. An annotation
 // has the log index of its request, and the state keeps that request for as long as the annotation.
 //
-// The leader chooses the time of an entry, so from entry.TrustLevel, k voters must also sign the deletion,
+// The leader chooses the time of an entry, so from entry.Level8, k voters must also sign the deletion,
 // each by its own clock. It is then an effect, like a parameter that a runbook stores.
 //
 // A deletion leaves a tombstone: a version that is marked Removed. A replica does not trust the leader's
-// snapshots, so it requires a signed request for each tombstone. Below entry.TrustLevel, an expired
+// snapshots, so it requires a signed request for each tombstone. Below entry.Level8, an expired
 // parameter has none. Its tombstone keeps the annotation instead, and the request that set the policy is
 // the proof. No other tombstone has an annotation.
 
@@ -62,7 +62,7 @@ func policyAuthor(v state.View, d *fleet.Definition) (fleet.OperatorName, error)
 // applyExpireParameter deletes a parameter, in the name of the operator who stored its Expiration policy.
 func applyExpireParameter(s *step, e *entry.ExpireParameter) (any, error) {
 	s.setTime(e.Stamp)
-	if s.Features() < entry.ParameterPolicyLevel {
+	if s.Features() < entry.Level7 {
 		return nil, fleet.Errorf(fleet.Unavailable, "not all voters support parameter policies yet")
 	}
 
@@ -83,7 +83,7 @@ func applyExpireParameter(s *step, e *entry.ExpireParameter) (any, error) {
 		Name:     d.Name,
 		Versions: []fleet.DefinitionVersion{{N: d.Newest().N + 1, Removed: true, Operator: author, Stamp: s.stamp, Index: s.index}},
 	}
-	if s.Features() < entry.TrustLevel {
+	if s.Features() < entry.Level8 {
 		tombstone.Annotations = []fleet.DefinitionAnnotation{policiesAnnotation(d)}
 	} else if err := s.storeSignedExpiry(d, e.Removal); err != nil {
 		return nil, err
@@ -157,9 +157,9 @@ func policiesAnnotation(d *fleet.Definition) fleet.DefinitionAnnotation {
 }
 
 // expirySigned reports whether a snapshot's definition is a tombstone that applyExpireParameter could have
-// written below entry.TrustLevel. The caller must also check that its annotations are signed.
+// written below entry.Level8. The caller must also check that its annotations are signed.
 func (r *restorer) expirySigned(d *fleet.Definition) bool {
-	if r.step.Features() < entry.ParameterPolicyLevel || d.Type != expiringType || len(d.Versions) != 1 {
+	if r.step.Features() < entry.Level7 || d.Type != expiringType || len(d.Versions) != 1 {
 		return false
 	}
 
@@ -182,7 +182,7 @@ func (r *restorer) expirySigned(d *fleet.Definition) bool {
 	}
 
 	// A replica that has reached the level has already applied every such deletion.
-	if r.old.Features() >= entry.TrustLevel {
+	if r.old.Features() >= entry.Level8 {
 		known := r.old.Definition(d.Type, d.Name)
 		if known == nil || !known.Newest().Removed || known.Newest().N != v.N {
 			return false

@@ -38,7 +38,7 @@ func (w *world) expiring(status string, at int64) *entry.Define {
 	return &entry.Define{Authority: w.authority("DefineParameter", "", request), Type: expiringType, Contents: [][]byte{[]byte("value")}}
 }
 
-// expireUnsigned returns the entry that a leader proposes below entry.TrustLevel.
+// expireUnsigned returns the entry that a leader proposes below entry.Level8.
 func (w *world) expireUnsigned() *entry.ExpireParameter {
 	return &entry.ExpireParameter{Stamp: w.now, Name: temporaryName}
 }
@@ -69,8 +69,8 @@ func (w *world) expireSignedBy(keys ...identity.PrivateKey) *entry.ExpireParamet
 // A parameter is deleted once, when its policy is due, and followers and older clients accept the result.
 func TestExpireParameter(t *testing.T) {
 	for level, expire := range map[uint32]func(*world) *entry.ExpireParameter{
-		entry.ParameterPolicyLevel: (*world).expireUnsigned,
-		entry.TrustLevel:           (*world).expire,
+		entry.Level7: (*world).expireUnsigned,
+		entry.Level8: (*world).expire,
 	} {
 		w := newWorld(t)
 		trail := w.keepTrail()
@@ -101,7 +101,7 @@ func TestExpireParameter(t *testing.T) {
 // The tombstone of a parameter that expired before the upgrade stays valid in snapshots after it.
 func TestEarlierExpiryAfterTheUpgrade(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ParameterPolicyLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	w.must(w.expiring(parampolicy.Pending, w.now))
 	w.must(w.expireUnsigned())
 	w.level()
@@ -168,7 +168,7 @@ func TestUpgradeExpiresNothing(t *testing.T) {
 	const storedByOldRelease = ""
 
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ParameterPolicyLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.must(w.expiring(storedByOldRelease, w.now-second))
 	w.refused(w.expireUnsigned(), fleet.Unavailable)
 
@@ -178,7 +178,7 @@ func TestUpgradeExpiresNothing(t *testing.T) {
 
 func TestForgedExpiry(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.ParameterPolicyLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7})
 	w.must(w.expiring(parampolicy.Pending, w.now))
 	w.must(w.expireUnsigned())
 

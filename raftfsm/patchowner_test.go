@@ -66,6 +66,6 @@ func TestPatchOwnerGivesNoOtherAccess(t *testing.T) {
 
 func TestPatchOwnerWaitsForItsLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.PatchOwnerLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.reject(w.patchNight(installTask), "not found")
 }

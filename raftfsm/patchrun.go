@@ -22,7 +22,7 @@ var errPatchRunLevel = fleet.Errorf(fleet.Conflict, "PatchRun requires release 0
 // checkPatchRun checks that the sender may use req.PatchRun. request is req's original JSON.
 func (s *step) checkPatchRun(req *entry.SendCommandV1, request []byte, sender *fleet.Operator) error {
 	switch {
-	case s.Features() < entry.PatchRunLevel && entry.NeedsPatchRunLevel(request):
+	case s.Features() < entry.Level7 && entry.NamesPatchRun(request):
 		return errPatchRunLevel
 	case req.PatchRun == nil:
 		return nil

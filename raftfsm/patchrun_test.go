@@ -27,7 +27,7 @@ func partOfRun(first int) *fleet.PatchRunPart {
 
 func TestPatchRunNeedsItsLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.PatchRunLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level7 - 1})
 	w.refused(w.install(1, &fleet.PatchRunPart{}), fleet.Conflict)
 
 	null := w.install(2, nil)
@@ -85,7 +85,7 @@ func TestPatchRunInBackups(t *testing.T) {
 
 	restored, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
-	view := checkEnvelope(t, w.fsm, entry.PatchRunLevel-1).Store()
+	view := checkEnvelope(t, w.fsm, entry.Level7-1).Store()
 	for n, part := range parts {
 		id := fleet.CommandID(uuid(n))
 		if got := restored.Store().Command(id).PatchRun; !reflect.DeepEqual(got, part) {

@@ -28,7 +28,7 @@ const maxGrantGroups = 20
 // grantAccount returns the grant for a new command, or nil if it does not ask for a personal account.
 func (s *step) grantAccount(c *fleet.Command, request []byte, sender *fleet.Operator) (*fleet.AccountGrant, error) {
 	// Until all voters support personal accounts, they treat the placeholder as an ordinary name.
-	if c.RunAs != fleet.Personal || s.Features() < entry.PersonalAccountLevel {
+	if c.RunAs != fleet.Personal || s.Features() < entry.Level7 {
 		return nil, nil
 	}
 
@@ -88,7 +88,7 @@ func (s *step) requirePersonalAccountLevel(role []byte) error {
 	if s.replay {
 		return nil // Restore replays role changes before it has loaded the snapshot's feature level
 	}
-	if s.Features() < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(role) {
+	if s.Features() < entry.Level7 && entry.NamesPersonalAccount(role) {
 		return entry.ErrPersonalAccountLevel
 	}
 	return nil
@@ -98,7 +98,7 @@ func (s *step) requirePersonalAccountLevel(role []byte) error {
 // that allocated it. checkAccountNames verifies its name.
 func (r *restorer) loadPersonalAccount(row *fleet.PersonalAccount) error {
 	s := r.step
-	if s.Features() < entry.PersonalAccountLevel {
+	if s.Features() < entry.Level7 {
 		return entry.ErrPersonalAccountLevel
 	}
 	if s.PersonalAccount(row.Owner) != nil || s.HasAccountName(row.Name) || s.HasAccountUID(row.UID) {

@@ -72,7 +72,7 @@ func TestPersonalGroupsFollowTheHost(t *testing.T) {
 	w.deny("wes", w.session(webHost, fleet.Personal, document), "only in a session")
 	w.mustRestore()
 
-	view := checkEnvelope(t, w.fsm, entry.AccessLevel).Store()
+	view := checkEnvelope(t, w.fsm, entry.Level6).Store()
 	if len(view.PersonalAccounts()) > 0 || len(view.AllCommands()) > 0 || view.Role("sam") != nil {
 		t.Error("a backup for an older client has rows that it cannot read")
 	}
@@ -98,7 +98,7 @@ func TestGrantingGroups(t *testing.T) {
 
 func TestPersonalAccountsNeedTheirLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.AccessLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level6})
 	w.reject(w.role("sudoers", personalRule("", "sudo")), "require release 0.5.0")
 	if c := w.must(w.personalSession(voterHost)).(*fleet.Command); c.Personal != nil {
 		t.Errorf("feature level 6 allocated %v, want no account", c.Personal)

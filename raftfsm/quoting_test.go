@@ -8,7 +8,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A role need not allow the marker for quoted values, except below TrustLevel: to release 0.5.0, it
+// A role need not allow the marker for quoted values, except below Level8: to release 0.5.0, it
 // is a parameter like any other.
 func TestQuotingMarkerUnderARole(t *testing.T) {
 	narrow := rule("", policy.SendCommand)
@@ -18,7 +18,7 @@ func TestQuotingMarkerUnderARole(t *testing.T) {
 	}
 
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.TrustLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8 - 1})
 	w.must(w.role("narrow", narrow))
 	w.must(w.holder("wes", "narrow"))
 	w.refused(w.as("wes", w.send(1, mark)), fleet.Denied)
@@ -26,7 +26,7 @@ func TestQuotingMarkerUnderARole(t *testing.T) {
 	w.level()
 	w.must(w.as("wes", w.send(2, mark)))
 
-	view := checkEnvelope(t, w.fsm, entry.TrustLevel-1).Store()
+	view := checkEnvelope(t, w.fsm, entry.Level8-1).Store()
 	if view.Request(entry.KindSendCommand, uuid(2)) != nil {
 		t.Error("the view for release 0.5.0 has the marked command, want it left out")
 	}

@@ -12,10 +12,10 @@ import (
 // recover updates the state after the fleet has lost its quorum, and was rebuilt on one voter from a
 // backup or from that voter's log. It clears what refers to the lost voters, and records the event.
 func (s *step) recover(r *entry.Recovery) error {
-	// Pausing automation requires the feature level RecoveryLevel. The voter raises the level by
+	// Pausing automation requires Level6. The voter raises the level by
 	// itself when it starts, but that is too late. Do not use MaxLevel here: it differs between
 	// releases, and an entry must have the same effect in all of them.
-	s.SetFeatures(max(s.Features(), entry.RecoveryLevel), s.stamp)
+	s.SetFeatures(max(s.Features(), entry.Level6), s.stamp)
 
 	// Marks record how much of the old log each voter had.
 	for _, m := range s.Marks() {

@@ -41,7 +41,7 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	if r.step.DefineRequest(row.Index) != nil {
 		return errDuplicateRow
 	}
-	if len(row.More) > 0 && r.step.Features() < entry.ChangeLevel {
+	if len(row.More) > 0 && r.step.Features() < entry.Level7 {
 		return errors.New("the feature level does not support several requests in one entry")
 	}
 	if row.Attestation != nil && (len(row.More) > 0 || len(row.Proof) > 0) {
@@ -169,7 +169,7 @@ func (r *restorer) loadDefinition(row *fleet.Definition) error {
 		return errDuplicateRow
 	}
 
-	// The tombstone of a parameter that expired below entry.TrustLevel has no request of its own.
+	// The tombstone of a parameter that expired below entry.Level8 has no request of its own.
 	versionsSigned := r.versionsSigned(row) || r.expirySigned(row)
 	if !r.annotationsSigned(row) || !versionsSigned || !r.labelsSigned(row) {
 		return fmt.Errorf("%s %s does not match its signed request", row.Type, row.Name)

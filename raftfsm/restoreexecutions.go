@@ -239,7 +239,7 @@ func (r *restorer) derivedCommand(row *fleet.Command) (*fleet.Command, *entry.Se
 // checkExecutions checks the execution invariants that span tables.
 func (r *restorer) checkExecutions() error {
 	s := r.step
-	if level := s.Features(); level < entry.WindowLevel && len(s.Executions())+len(s.SigningTrusts()) > 0 {
+	if level := s.Features(); level < entry.Level5 && len(s.Executions())+len(s.SigningTrusts()) > 0 {
 		return fmt.Errorf("the snapshot has executions, which feature level %d does not support", level)
 	}
 

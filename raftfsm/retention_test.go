@@ -12,7 +12,7 @@ import (
 // A command must not keep the earlier versions of its rows in memory.
 func TestReplacedRowsAreFreed(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.AuditLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.hosts(4)
 	c := w.must(w.send(1, nil)).(*fleet.Command)
 	var versions []weak.Pointer[fleet.Invocation]

@@ -17,19 +17,19 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// requireRoles rejects a request field that voters below entry.RoleLevel do not know.
+// requireRoles rejects a request field that voters below entry.Level5 do not know.
 func (s *step) requireRoles() error {
-	if s.replay || s.Features() >= entry.RoleLevel {
+	if s.replay || s.Features() >= entry.Level5 {
 		return nil
 	}
 	return fleet.Errorf(fleet.Unavailable, "not all voters support roles, leases and service accounts yet").
 		WithHint("upgrade them: fleet upgrade --help")
 }
 
-// requireAccessLevel rejects a request or role that voters below entry.AccessLevel cannot read.
+// requireAccessLevel rejects a request or role that voters below entry.Level6 cannot read.
 func (s *step) requireAccessLevel(body []byte) error {
-	if !s.replay && s.Features() < entry.AccessLevel && entry.NeedsAccessLevel(body) {
-		return entry.ErrPatchLevel // both levels require the same release
+	if !s.replay && s.Features() < entry.Level6 && entry.NamesAccessFields(body) {
+		return entry.ErrNeedsLevel6 // both levels require the same release
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (s *step) definedRole(item *entry.DefineItemV1, contents [][]byte) (*fleet.
 		return nil, fleet.Errorf(fleet.Invalid, "role %s has no content", item.Name)
 	}
 	parse := policy.Parse
-	if !s.replay && s.Features() < entry.TrustLevel {
+	if !s.replay && s.Features() < entry.Level8 {
 		parse = policy.ParseAtLevel7
 	}
 	role, err := parse(item.Name, contents[i])
@@ -225,7 +225,7 @@ func CheckOwner(v state.View, by *fleet.Operator, name string, stamp int64) (*fl
 
 // checkRoles verifies that each role's stored definition matches the rules in effect.
 func (r *restorer) checkRoles() error {
-	if level := r.step.Features(); level < entry.RoleLevel && len(r.step.Roles())+len(r.step.Leases()) > 0 {
+	if level := r.step.Features(); level < entry.Level5 && len(r.step.Roles())+len(r.step.Leases()) > 0 {
 		return fmt.Errorf("the snapshot has roles or leases, which feature level %d does not support", level)
 	}
 

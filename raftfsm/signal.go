@@ -29,10 +29,10 @@ func applySignal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if req.Action == fleet.SignalForceStop && s.Features() < entry.RunbookLevel {
-		return "", entry.ErrPatchLevel // both levels require the same release
+	if req.Action == fleet.SignalForceStop && s.Features() < entry.Level6 {
+		return "", entry.ErrNeedsLevel6 // both levels require the same release
 	}
-	if s.Features() < entry.RoundLevel && entry.NeedsRoundLevel(e.Request) {
+	if s.Features() < entry.Level6 && entry.NamesPackedHosts(e.Request) {
 		return "", entry.ErrPackedRollout
 	}
 

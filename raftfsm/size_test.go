@@ -9,7 +9,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// From SizeLevel on, a full fleet takes no new host, except as a replacement.
+// From Level5 on, a full fleet takes no new host, except as a replacement.
 func TestFullFleet(t *testing.T) {
 	testcheck.Long(t)
 	w := newWorld(t)
@@ -21,7 +21,7 @@ func TestFullFleet(t *testing.T) {
 	txn.Commit()
 
 	w.must(w.join(1000, 10)) // older voters do not enforce the limit
-	w.must(&entry.Features{Stamp: w.now, Level: entry.SizeLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.refused(w.join(1000, 11), fleet.Conflict)
 	w.must(w.remove(10))
 	testcheck.Error(t, w.apply(w.join(1000, 11)).Err, fleet.Conflict, "the fleet is full")

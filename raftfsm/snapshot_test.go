@@ -26,7 +26,7 @@ func fullWorld(tb testing.TB) *world {
 	w := levelFourWorld(tb)
 
 	// Roles, a service account and leases.
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
 	w.must(w.label(2, "team=shop"))
 	w.must(w.role("shop", rule("team=shop", "SendCommand", "CreateLease")))
 	w.must(w.holder("lin", "shop"))

@@ -10,7 +10,7 @@ import (
 
 func TestSSMFieldsNeedRoleLevel(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.now, Level: entry.RoleLevel - 1})
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5 - 1})
 	withRole, literal := activation(1, 1), activation(2, 1)
 	withRole.IamRole, literal.LiteralTags = "role", true
 	entries := []entry.Body{

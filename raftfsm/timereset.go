@@ -75,8 +75,8 @@ func (f *FSM) PlanTimeReset(epoch uint32, now time.Time, sinceLastEntry time.Dur
 
 // checkResettable returns the reason why a state's time cannot be reset, or nil.
 func checkResettable(v state.View, reset *timereset.Reset) error {
-	if v.Features() < entry.TrustLevel {
-		return fleet.Errorf(fleet.Conflict, "resetting fleet time requires feature level %d, but the fleet has level %d", entry.TrustLevel, v.Features()).
+	if v.Features() < entry.Level8 {
+		return fleet.Errorf(fleet.Conflict, "resetting fleet time requires feature level %d, but the fleet has level %d", entry.Level8, v.Features()).
 			WithHint("start the voters again, and upgrade them first: fleet upgrade")
 	}
 	if v.LastStamp() <= reset.Base+int64(entry.Skew) {
@@ -276,7 +276,7 @@ func (r *restorer) originalStamp(stamp int64) int64 { return r.step.TimeResets()
 // would move its time back, and the second would let it accept requests from before the reset.
 func (r *restorer) checkTimeResets() error {
 	resets := r.step.TimeResets()
-	if len(resets) > 0 && r.step.Features() < entry.TrustLevel {
+	if len(resets) > 0 && r.step.Features() < entry.Level8 {
 		return errors.New("the feature level does not support a reset of fleet time")
 	}
 	if r.old.Fleet().Genesis && !resets.Equal(r.old.TimeResets()) {

@@ -318,7 +318,7 @@ func TestEnvelopeAfterReset(t *testing.T) {
 
 	var backup bytes.Buffer
 	noRows := func(*fleet.Command) []fleet.Invocation { return nil }
-	testcheck.NoError(t, w.fsm.WriteBackup(&backup, entry.TrustLevel-1, noRows))
+	testcheck.NoError(t, w.fsm.WriteBackup(&backup, entry.Level8-1, noRows))
 
 	view, err := restore(backup.Bytes())
 	testcheck.NoError(t, err)

@@ -89,8 +89,8 @@ func applyTrust(s *step, e *entry.Trust) (any, error) {
 		}
 	}
 	if t.Succession.Changes() > current.Succession.Changes() {
-		if s.Features() < entry.RecoveryLevel {
-			return nil, entry.ErrPatchLevel
+		if s.Features() < entry.Level6 {
+			return nil, entry.ErrNeedsLevel6
 		}
 		s.changeRoot(current)
 	}

@@ -172,7 +172,7 @@ func (r *review) reportDefinitions() {
 }
 
 // reportUnsignedLabels reports the labels without a signed request. Restore cannot reject them, because those
-// requests were not stored below entry.RoleLevel.
+// requests were not stored below entry.Level5.
 func (r *review) reportUnsignedLabels() {
 	proofs := newLabelProofs(r.state, nil)
 	hosts := map[state.Label][]string{}

@@ -136,7 +136,7 @@ func TestCheckAccess(t *testing.T) {
 			t.Errorf("CreateLease by %s: %+v", name, got)
 		}
 	}
-	w.control.set(func(c *fakeControl) { c.eligible = []fleet.NodeID{nodeID(web1)} })
+	w.stateWriter.set(func(c *fakeStateWriter) { c.eligible = []fleet.NodeID{nodeID(web1)} })
 	for operation, want := range map[string]bool{"StartSession": false, "Read": true} {
 		if got := ask[fleet.CheckAccessResult](t, admin, "CheckAccess", object{"Operator": "wendy", "Operation": operation, "Host": "web1"}); got.Allowed != want {
 			t.Errorf("%s on an eligible host: %+v", operation, got)

@@ -14,7 +14,7 @@
 // delegated to package statewriter.
 //
 // The API uses HTTP/1.1 because each connection serves a single CLI invocation, where HTTP/2
-// multiplexing would only add a second layer of flow control.
+// multiplexing would only add a second layer of flow stateWriter.
 package api
 
 import (
@@ -51,8 +51,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	// Mutate commits a signed request and returns the JSON response. It verifies the proof and the
 	// operator's permissions itself.
 	Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error)
@@ -119,10 +119,10 @@ type Config struct {
 	// Prefetch copies details that are about to be read to this host; it may be nil.
 	Prefetch func(ctx context.Context, details []fleet.Digest)
 
-	Self    fleet.NodeID // this quorum member
-	Version string       // version of the running binary
-	Control Control
-	RPC     *rpc.Client // calls hosts with this host's quorum identity
+	Self        fleet.NodeID // this quorum member
+	Version     string       // version of the running binary
+	StateWriter StateWriter
+	RPC         *rpc.Client // calls hosts with this host's quorum identity
 
 	// Appoint commits the appointment of an operator that the root key has signed.
 	Appoint func(ctx context.Context, request, proof []byte) ([]byte, error)
@@ -155,14 +155,14 @@ type Config struct {
 	// Sessions lists the session summaries of all voters.
 	Sessions func(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 
-	Facts *inventorydb.Facts // host inventory; nil if this host stores none
+	InventoryDB *inventorydb.DB // host inventory; nil if this host stores none
 
 	Files  *filestore.Store // reads stored files
 	Stores *filestore.Registry
 
 	Advisories *advisories.Library
 
-	// Collect makes a host refresh its inventory, and returns the new report once Facts has stored it.
+	// Collect makes a host refresh its inventory, and returns the new report once InventoryDB has stored it.
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
 
 	// Catalog returns the active associations.
@@ -261,7 +261,7 @@ func NewServer(cfg Config) *Server {
 		guestRates:     quota.New[netip.Addr](guestRate, maxOperators),
 		open:           map[*authConn]struct{}{},
 	}
-	s.voter = &apicall.Voter{Control: cfg.Control, Notes: cfg.Notes, Principal: s.principal}
+	s.voter = &apicall.Voter{StateWriter: cfg.StateWriter, Notes: cfg.Notes, Principal: s.principal}
 	s.handlers = s.newHandlers()
 
 	for _, r := range s.routes() {

@@ -206,10 +206,10 @@ func TestPreambleAsksTheQuorum(t *testing.T) {
 	if fleet.KindOf(err) != fleet.Unauthenticated {
 		t.Fatalf("got %v, want unauthenticated", err)
 	}
-	if f.control.reads == 0 {
+	if f.stateWriter.reads == 0 {
 		t.Error("the quorum was not asked")
 	}
-	f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
 	_, err = f.open(func(c *identity.Credential, _ *client.Options) { c.Operator = "newcomer" })
 	if fleet.KindOf(err) != fleet.NoQuorum {
 		t.Errorf("without a quorum: got %v, want no quorum", err)
@@ -280,7 +280,7 @@ func TestErrorMapping(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			f.control.set(func(c *fakeControl) {
+			f.stateWriter.set(func(c *fakeStateWriter) {
 				c.mutate = func(string, []byte, []byte) ([]byte, error) { return nil, tt.err }
 			})
 			status, body := f.postSigned("SendCommand", `{}`)
@@ -322,7 +322,7 @@ func (f *fixture) postSigned(operation, body string) (int, string) {
 func TestMutationIsForwardedUnmodified(t *testing.T) {
 	f := newFixture(t)
 	var got struct{ operation, body, proof string }
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.mutate = func(operation string, body, proof []byte) ([]byte, error) {
 			got.operation, got.body, got.proof = operation, string(body), string(proof)
 			return []byte(`{"Command":{"CommandId":"x"}}`), nil
@@ -355,7 +355,7 @@ func TestClientRetriesWithTheSameProof(t *testing.T) {
 	f := newFixture(t)
 	var mu sync.Mutex
 	var proofs []string
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.mutate = func(_ string, _, proof []byte) ([]byte, error) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -384,7 +384,7 @@ func TestClientRetriesWithTheSameProof(t *testing.T) {
 func TestClientDoesNotRetryPermanentErrors(t *testing.T) {
 	f := newFixture(t)
 	tries := 0
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.mutate = func(string, []byte, []byte) ([]byte, error) {
 			tries++
 			return nil, fleet.Errorf(fleet.Throttled, "the activation is spent")
@@ -400,11 +400,11 @@ func TestClientDoesNotRetryPermanentErrors(t *testing.T) {
 func TestClientSkipsHostWithoutQuorum(t *testing.T) {
 	cutOff := newFixture(t)
 	reads := 0
-	cutOff.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
+	cutOff.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
 	c := cutOff.client(func(_ *identity.Credential, o *client.Options) { o.Addresses = []string{cutOff.addr, "127.0.0.1:1"} })
 	err := c.Call(t.Context(), "DescribeNodes", nil, nil)
 	testcheck.Error(t, err, fleet.NoQuorum, "1 of 3 voters")
-	cutOff.control.set(func(c *fakeControl) { reads = c.reads })
+	cutOff.stateWriter.set(func(c *fakeStateWriter) { reads = c.reads })
 	if reads != 1 {
 		t.Errorf("the host was asked %d times, want once", reads)
 	}
@@ -420,7 +420,7 @@ func TestClientLearnsWhereTheQuorumIs(t *testing.T) {
 
 func TestClientGivesUpInTime(t *testing.T) {
 	f := newFixture(t)
-	f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.Unavailable, "this host is stopping") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.Unavailable, "this host is stopping") })
 	c := f.client()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
@@ -430,7 +430,7 @@ func TestClientGivesUpInTime(t *testing.T) {
 
 func TestStaleReadsNeedNoQuorum(t *testing.T) {
 	f := newFixture(t)
-	f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum") })
 	c := f.client(func(_ *identity.Credential, o *client.Options) { o.Stale = true })
 	if err := c.Call(t.Context(), "DescribeNodes", nil, nil); err != nil {
 		t.Error(err)
@@ -577,7 +577,7 @@ func TestOnlyPost(t *testing.T) {
 
 func TestPanicOfAHandler(t *testing.T) {
 	f := newFixture(t)
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.mutate = func(string, []byte, []byte) ([]byte, error) { panic("index out of range") }
 	})
 	status, body := f.postSigned("SendCommand", `{}`)

@@ -81,11 +81,11 @@ func (w *teams) report(i int, made time.Time, rows ...inventoryspec.Association)
 		{Type: inventoryspec.AssociationType, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: made.UnixNano()},
 	}}.Sign(w.cred.Key))
 	testcheck.NoError(w.t, err)
-	testcheck.NoError(w.t, w.facts.Take(w.t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(b): b}))
+	testcheck.NoError(w.t, w.inventoryDB.Take(w.t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(b): b}))
 }
 
 func (w *teams) hear(i int, seen presence.Seen) {
-	w.control.set(func(c *fakeControl) { c.seen[nodeID(i)] = seen })
+	w.stateWriter.set(func(c *fakeStateWriter) { c.seen[nodeID(i)] = seen })
 }
 
 func (f *fixture) association(name string) fleet.AssociationView {

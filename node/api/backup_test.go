@@ -18,7 +18,7 @@ import (
 
 func TestCreateBackup(t *testing.T) {
 	f := newFixture(t)
-	f.control.set(func(c *fakeControl) { c.state = []byte("all of it") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.state = []byte("all of it") })
 	read := func(c *client.Client) (string, error) {
 		r, err := c.State(t.Context())
 		if err != nil {
@@ -47,7 +47,7 @@ func TestCreateBackup(t *testing.T) {
 		t.Error(err)
 	}
 	// Without a quorum, a backup requires an explicit stale read.
-	f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum") })
 	if _, err := read(f.client()); fleet.KindOf(err) != fleet.NoQuorum {
 		t.Errorf("got %v, want no quorum", err)
 	}
@@ -59,7 +59,7 @@ func TestCreateBackup(t *testing.T) {
 func TestConcurrentBackupsAreLimited(t *testing.T) {
 	f := newFixture(t)
 	hold := make(chan struct{})
-	f.control.set(func(c *fakeControl) { c.state, c.hold = make([]byte, 10), hold })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.state, c.hold = make([]byte, 10), hold })
 	results := make(chan error)
 	for range backupapi.MaxBackups + 1 {
 		c := f.client()
@@ -125,10 +125,10 @@ func TestDescribeBackupSchedules(t *testing.T) {
 
 func TestBackupForAnOlderClient(t *testing.T) {
 	f := newFixture(t)
-	f.control.set(func(c *fakeControl) { c.state = []byte("all of it") })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.state = []byte("all of it") })
 	for header, want := range map[string]uint32{"": 4, "1": 4, "4": 4, "5": 5, "6": 6} {
 		_, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {header}})
-		f.control.set(func(c *fakeControl) {
+		f.stateWriter.set(func(c *fakeStateWriter) {
 			if body != "all of it" || c.readerLevel != want {
 				t.Errorf("client at %q: got %q for level %d, want level %d", header, body, c.readerLevel, want)
 			}

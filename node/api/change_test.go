@@ -13,7 +13,7 @@ func TestBasisRevealsNothing(t *testing.T) {
 	w := newTeams(t)
 	w.define(entry.ParameterType, "/db/hidden", []byte("1"))
 	accept := func(string, []byte, []byte) ([]byte, error) { return []byte("{}"), nil }
-	w.control.set(func(c *fakeControl) { c.mutate = accept })
+	w.stateWriter.set(func(c *fakeStateWriter) { c.mutate = accept })
 
 	var noChanges []client.ChangeGroup
 	rightGuess := fleet.ChangeBasis{Unchanged: []fleet.NewestVersion{{Type: entry.ParameterType, Name: "/db/hidden", Version: 1}}}

@@ -16,26 +16,26 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// stallingControl blocks some surveys until their clients leave.
-type stallingControl struct {
-	Control
+// stallingStateWriter blocks some surveys until their clients leave.
+type stallingStateWriter struct {
+	StateWriter
 	remaining atomic.Int32 // surveys to block
 	stalled   chan struct{}
 }
 
-func (s *stallingControl) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
+func (s *stallingStateWriter) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
 	if s.remaining.Add(-1) >= 0 {
 		s.stalled <- struct{}{}
 		<-ctx.Done()
 	}
-	return s.Control.Eligible(ctx)
+	return s.StateWriter.Eligible(ctx)
 }
 
 func TestSurveysAreLimited(t *testing.T) {
-	control := &stallingControl{stalled: make(chan struct{})}
+	stateWriter := &stallingStateWriter{stalled: make(chan struct{})}
 	w := newTeams(t, func(cfg *Config) {
-		control.Control = cfg.Control
-		cfg.Control = control
+		stateWriter.StateWriter = cfg.StateWriter
+		cfg.StateWriter = stateWriter
 		cfg.slotWait = 100 * time.Millisecond
 	})
 
@@ -46,9 +46,9 @@ func TestSurveysAreLimited(t *testing.T) {
 	useShare := func(f *fixture) {
 		for range ops.DescribeCoverage.Quota.PerCaller {
 			c := f.client()
-			control.remaining.Store(1)
+			stateWriter.remaining.Store(1)
 			clients.Go(func() { _ = ops.DescribeCoverage.Call(ctx, c, fleet.DescribeCoverageRequest{}, nil) })
-			<-control.stalled
+			<-stateWriter.stalled
 		}
 	}
 	throttled := func(f *fixture) {

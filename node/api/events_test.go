@@ -30,7 +30,7 @@ type eventTeams struct {
 func newEventTeams(t *testing.T) *eventTeams {
 	w := &eventTeams{trail: audit.Open(t.TempDir())}
 	w.teams, w.notes = notedTeams(t, func(cfg *Config) { cfg.Trail = w.trail })
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.AuditLevel, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
 	return w
 }
 
@@ -234,12 +234,12 @@ func TestListEventsUntilReportsMissingSegments(t *testing.T) {
 
 func TestObserve(t *testing.T) {
 	w := newTeams(t)
-	w.control.set(func(c *fakeControl) {
+	w.stateWriter.set(func(c *fakeStateWriter) {
 		c.seen[nodeID(web2)] = presence.Seen{LastSeen: epoch, Warnings: []string{"VersionSkew"}}
 		c.seen[nodeID(hushVoter)] = presence.Seen{LastSeen: epoch, Warnings: []string{"VersionSkew"}}
 		c.seen[nodeID(hushEligible)] = presence.Seen{LastSeen: epoch.Add(-time.Hour), Warnings: []string{"DiskFull"}}
 	})
-	o, err := NewServer(Config{Control: w.control, Now: w.clock, Logger: discard()}).Observe(t.Context(), w.store)
+	o, err := NewServer(Config{StateWriter: w.stateWriter, Now: w.clock, Logger: discard()}).Observe(t.Context(), w.store)
 	testcheck.NoError(t, err)
 	var got []string
 	for _, warning := range o.Warnings {
@@ -269,8 +269,8 @@ func BenchmarkObserve(b *testing.B) {
 			seen[nodeID(i)] = presence.Seen{LastSeen: epoch}
 		}
 	})
-	f.control.set(func(c *fakeControl) { c.seen = seen })
-	s := NewServer(Config{Control: f.control, Now: f.clock, Logger: discard()})
+	f.stateWriter.set(func(c *fakeStateWriter) { c.seen = seen })
+	s := NewServer(Config{StateWriter: f.stateWriter, Now: f.clock, Logger: discard()})
 	for b.Loop() {
 		_, err := s.Observe(b.Context(), f.store)
 		testcheck.NoError(b, err)

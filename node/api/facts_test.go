@@ -50,7 +50,7 @@ func newInventoryFixture(t *testing.T) *inventoryFixture {
 	f := &inventoryFixture{dir: t.TempDir(), ids: map[string]fleet.NodeID{}}
 	index := inventorydb.New(f)
 	f.fixture = newFixture(t, func(c *Config) {
-		c.Facts = index
+		c.InventoryDB = index
 		c.Collect = func(context.Context, fleet.NodeID) (*inventory.Signed, error) { return &inventory.Signed{}, nil }
 	})
 	t.Cleanup(func() { testcheck.NoError(t, index.Run(t.Context())) }) // the context is done, so Run only closes the files
@@ -85,7 +85,7 @@ func newInventoryFixture(t *testing.T) *inventoryFixture {
 			f.write(func(txn *state.Txn) { txn.RemoveNode(&fleet.Removal{Node: *n, At: epoch.UnixNano()}) })
 		}
 	}
-	f.control.set(func(c *fakeControl) { c.seen = seen })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.seen = seen })
 	return f
 }
 

@@ -26,17 +26,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// fixture is an API server on loopback with real TLS, backed by a state and a fake Control
+// fixture is an API server on loopback with real TLS, backed by a state and a fake StateWriter
 // that the test manipulates.
 type fixture struct {
-	t       testing.TB
-	fsm     *raftfsm.FSM
-	store   *state.Store
-	control *fakeControl
-	cred    identity.Credential
-	addr    string
-	self    fleet.NodeID
-	logged  *lockedBuffer
+	t           testing.TB
+	fsm         *raftfsm.FSM
+	store       *state.Store
+	stateWriter *fakeStateWriter
+	cred        identity.Credential
+	addr        string
+	self        fleet.NodeID
+	logged      *lockedBuffer
 
 	mu  sync.Mutex // guards now
 	now time.Time
@@ -83,11 +83,11 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		txn.PutOperator(&fleet.Operator{Name: f.cred.Operator, Keys: []fleet.PublicKey{operator.Public()}, May: []string{"*"}})
 		txn.PutTrust(newTrust(t, root, f.self, quorumKey.Public()))
 	})
-	f.control = &fakeControl{store: f.store, histories: map[fleet.Digest][]fleet.Invocation{}, quorum: statewriter.QuorumView{
+	f.stateWriter = &fakeStateWriter{store: f.store, histories: map[fleet.Digest][]fleet.Invocation{}, quorum: statewriter.QuorumView{
 		Leader: f.self, Servers: []statewriter.ServerView{{ID: f.self, Voter: true, Reachable: true, Applied: 7}}, Trust: f.store.Trust(),
 	}}
 
-	cfg := Config{Self: f.self, Version: "1.2.3", Control: f.control, Heartbeat: 50 * time.Millisecond, Now: f.clock, Logger: log}
+	cfg := Config{Self: f.self, Version: "1.2.3", StateWriter: f.stateWriter, Heartbeat: 50 * time.Millisecond, Now: f.clock, Logger: log}
 	cfg.RPC = rpc.NewClient(func(context.Context, fleet.NodeID, fleet.Role) (net.Conn, error) { return nil, net.ErrClosed })
 	for _, c := range change {
 		c(&cfg)
@@ -184,8 +184,8 @@ func newNode(i int, name string, labels map[string]string) *fleet.Node {
 	}
 }
 
-// fakeControl implements Control with a store and canned responses.
-type fakeControl struct {
+// fakeStateWriter implements StateWriter with a store and canned responses.
+type fakeStateWriter struct {
 	store *state.Store
 
 	mu          sync.Mutex // guards the fields below
@@ -205,7 +205,7 @@ type fakeControl struct {
 	histories map[fleet.Digest][]fleet.Invocation
 }
 
-func (f *fakeControl) History(_ context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
+func (f *fakeStateWriter) History(_ context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	rows, ok := f.histories[cmd.History.Digest]
@@ -215,8 +215,8 @@ func (f *fakeControl) History(_ context.Context, cmd *fleet.Command) ([]fleet.In
 	return rows, nil
 }
 
-func (f *fakeControl) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
-	f.set(func(f *fakeControl) { f.readerLevel = level })
+func (f *fakeStateWriter) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
+	f.set(func(f *fakeStateWriter) { f.readerLevel = level })
 	if _, err := f.Read(ctx, stale); err != nil {
 		return err
 	}
@@ -234,14 +234,14 @@ func (f *fakeControl) WriteState(ctx context.Context, stale bool, level uint32, 
 	return err
 }
 
-func (f *fakeControl) set(change func(*fakeControl)) {
+func (f *fakeStateWriter) set(change func(*fakeStateWriter)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(f)
 }
 
 // Preview ignores the changes, and removes all labels and permissions instead.
-func (f *fakeControl) Preview(context.Context, fleet.OperatorName, fleet.KeyID, []fleet.ProposedChange) (before, after *state.Store, _ error) {
+func (f *fakeStateWriter) Preview(context.Context, fleet.OperatorName, fleet.KeyID, []fleet.ProposedChange) (before, after *state.Store, _ error) {
 	before, after = f.store.Snapshot(), f.store.Snapshot()
 	tx := after.Write()
 	defer tx.Commit()
@@ -254,7 +254,7 @@ func (f *fakeControl) Preview(context.Context, fleet.OperatorName, fleet.KeyID, 
 	return before, after, nil
 }
 
-func (f *fakeControl) Mutate(_ context.Context, operation string, body, proof []byte) ([]byte, error) {
+func (f *fakeStateWriter) Mutate(_ context.Context, operation string, body, proof []byte) ([]byte, error) {
 	f.mu.Lock()
 	mutate := f.mutate
 	f.mu.Unlock()
@@ -264,7 +264,7 @@ func (f *fakeControl) Mutate(_ context.Context, operation string, body, proof []
 	return mutate(operation, body, proof)
 }
 
-func (f *fakeControl) Read(_ context.Context, stale bool) (*state.Store, error) {
+func (f *fakeStateWriter) Read(_ context.Context, stale bool) (*state.Store, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if stale {
@@ -274,13 +274,13 @@ func (f *fakeControl) Read(_ context.Context, stale bool) (*state.Store, error) 
 	return f.store, f.readErr
 }
 
-func (f *fakeControl) Presence(context.Context) map[fleet.NodeID]presence.Seen {
+func (f *fakeStateWriter) Presence(context.Context) map[fleet.NodeID]presence.Seen {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.seen
 }
 
-func (f *fakeControl) Detail(_ context.Context, _ *fleet.Command, inv *fleet.Invocation) (*runcmd.Detail, error) {
+func (f *fakeStateWriter) Detail(_ context.Context, _ *fleet.Command, inv *fleet.Invocation) (*runcmd.Detail, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if inv.Detail.IsZero() {
@@ -293,7 +293,7 @@ func (f *fakeControl) Detail(_ context.Context, _ *fleet.Command, inv *fleet.Inv
 	return d, nil
 }
 
-func (f *fakeControl) Blob(_ context.Context, _ fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
+func (f *fakeStateWriter) Blob(_ context.Context, _ fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	b, ok := f.blobs[d]
@@ -303,7 +303,7 @@ func (f *fakeControl) Blob(_ context.Context, _ fleet.NodeID, d fleet.Digest) (i
 	return io.NopCloser(bytes.NewReader(b)), nil
 }
 
-func (f *fakeControl) ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
+func (f *fakeStateWriter) ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 	f.mu.Lock()
 	output := f.output
 	f.mu.Unlock()
@@ -313,17 +313,17 @@ func (f *fakeControl) ReadOutput(ctx context.Context, host fleet.NodeID, req *rp
 	return output(ctx, host, req)
 }
 
-func (f *fakeControl) Quorum(context.Context) (statewriter.QuorumView, error) {
+func (f *fakeStateWriter) Quorum(context.Context) (statewriter.QuorumView, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.quorum, nil
 }
 
-func (f *fakeControl) Candidate(_ context.Context, node fleet.NodeID, _ bool) (*fleet.GetCandidateResult, error) {
+func (f *fakeStateWriter) Candidate(_ context.Context, node fleet.NodeID, _ bool) (*fleet.GetCandidateResult, error) {
 	return &fleet.GetCandidateResult{Candidate: []byte("candidate of " + node)}, nil
 }
 
-func (f *fakeControl) Eligible(context.Context) ([]fleet.NodeID, error) { return f.eligible, nil }
+func (f *fakeStateWriter) Eligible(context.Context) ([]fleet.NodeID, error) { return f.eligible, nil }
 
 // lockedBuffer is a log that may be read while it is written.
 type lockedBuffer struct {
@@ -349,13 +349,13 @@ func encodeProof(b []byte) string { return base64.RawURLEncoding.EncodeToString(
 
 func discard() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-func (f *fakeControl) HasProgram(d fleet.Digest) bool {
+func (f *fakeStateWriter) HasProgram(d fleet.Digest) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.blobs[d] != nil
 }
 
-func (f *fakeControl) KeepProgram(_ context.Context, d fleet.Digest, size int64, body io.Reader) (int, error) {
+func (f *fakeStateWriter) KeepProgram(_ context.Context, d fleet.Digest, size int64, body io.Reader) (int, error) {
 	b, err := io.ReadAll(body)
 	if err != nil {
 		return 0, err

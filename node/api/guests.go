@@ -41,7 +41,7 @@ var guestRate = quota.Rate{PerSecond: 10, Burst: 50} // per source address
 // serveGuest answers the one call of a connection that sent client.GuestPreamble.
 func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	const allowStale = true
-	store, err := s.cfg.Control.Read(ctx, allowStale)
+	store, err := s.cfg.StateWriter.Read(ctx, allowStale)
 	if err != nil {
 		return err
 	}

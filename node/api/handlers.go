@@ -39,36 +39,36 @@ type handlers struct {
 // newHandlers gives each subject the part of the configuration that it needs.
 func (s *Server) newHandlers() *handlers {
 	cfg := &s.cfg
-	cluster := &clusterview.Source{Control: cfg.Control, Lost: cfg.Lost, Now: cfg.Now, FleetTime: cfg.FleetTime}
+	cluster := &clusterview.Source{StateWriter: cfg.StateWriter, Lost: cfg.Lost, Now: cfg.Now, FleetTime: cfg.FleetTime}
 
 	// The order matters: inventory and status take methods of subjects that come before them.
 	h := new(handlers)
 	h.access = &accessapi.Handlers{
-		Control:   cfg.Control,
-		FleetTime: cfg.FleetTime,
-		Cluster:   cluster,
+		StateWriter: cfg.StateWriter,
+		FleetTime:   cfg.FleetTime,
+		Cluster:     cluster,
 	}
 	h.associations = &associationapi.Handlers{
-		Control:   cfg.Control,
-		Facts:     cfg.Facts,
-		Catalog:   cfg.Catalog,
-		Runs:      cfg.Runs,
-		FleetTime: cfg.FleetTime,
-		Cluster:   cluster,
-		HostsPage: cfg.hostsPage,
+		StateWriter: cfg.StateWriter,
+		InventoryDB: cfg.InventoryDB,
+		Catalog:     cfg.Catalog,
+		Runs:        cfg.Runs,
+		FleetTime:   cfg.FleetTime,
+		Cluster:     cluster,
+		HostsPage:   cfg.hostsPage,
 	}
 	h.audit = &auditapi.Handlers{
-		Control:    cfg.Control,
-		Self:       cfg.Self,
-		Trail:      cfg.Trail,
-		Notes:      cfg.Notes,
-		CheckAudit: cfg.CheckAudit,
-		Cluster:    cluster,
-		Heartbeat:  cfg.Heartbeat,
-		Logger:     cfg.Logger,
+		StateWriter: cfg.StateWriter,
+		Self:        cfg.Self,
+		Trail:       cfg.Trail,
+		Notes:       cfg.Notes,
+		CheckAudit:  cfg.CheckAudit,
+		Cluster:     cluster,
+		Heartbeat:   cfg.Heartbeat,
+		Logger:      cfg.Logger,
 	}
 	h.backups = &backupapi.Handlers{
-		Control:     cfg.Control,
+		StateWriter: cfg.StateWriter,
 		RPC:         cfg.RPC,
 		Files:       cfg.Files,
 		Backups:     cfg.Backups,
@@ -77,17 +77,17 @@ func (s *Server) newHandlers() *handlers {
 		BackupSlots: make(chan struct{}, backupapi.MaxBackups),
 	}
 	h.commands = &commandapi.Handlers{
-		Control:   cfg.Control,
-		Prefetch:  cfg.Prefetch,
-		Heartbeat: cfg.Heartbeat,
-		Logger:    cfg.Logger,
+		StateWriter: cfg.StateWriter,
+		Prefetch:    cfg.Prefetch,
+		Heartbeat:   cfg.Heartbeat,
+		Logger:      cfg.Logger,
 	}
 	h.coverage = &coverageapi.Handlers{
-		Control:   cfg.Control,
-		Now:       cfg.Now,
-		FleetTime: cfg.FleetTime,
-		Cluster:   cluster,
-		Drained:   h.associations.DrainedHosts,
+		StateWriter: cfg.StateWriter,
+		Now:         cfg.Now,
+		FleetTime:   cfg.FleetTime,
+		Cluster:     cluster,
+		Drained:     h.associations.DrainedHosts,
 	}
 	h.definitions = &definitionapi.Handlers{
 		Files:     cfg.Files,
@@ -96,33 +96,33 @@ func (s *Server) newHandlers() *handlers {
 		FleetTime: cfg.FleetTime,
 	}
 	h.executions = &executionapi.Handlers{
-		Control:   cfg.Control,
-		Now:       cfg.Now,
-		FleetTime: cfg.FleetTime,
-		Cluster:   cluster,
+		StateWriter: cfg.StateWriter,
+		Now:         cfg.Now,
+		FleetTime:   cfg.FleetTime,
+		Cluster:     cluster,
 	}
 	h.hosts = &hostapi.Handlers{
-		Facts:     cfg.Facts,
-		FleetTime: cfg.FleetTime,
-		Cluster:   cluster,
+		InventoryDB: cfg.InventoryDB,
+		FleetTime:   cfg.FleetTime,
+		Cluster:     cluster,
 	}
 	h.inventory = &inventoryapi.Handlers{
-		Facts:        cfg.Facts,
+		InventoryDB:  cfg.InventoryDB,
 		Advisories:   cfg.Advisories,
 		Collect:      cfg.Collect,
 		Cluster:      cluster,
 		Associations: h.associations.AssessAll,
 	}
 	h.quorum = &quorumapi.Handlers{
-		Control:   cfg.Control,
-		RPC:       cfg.RPC,
-		Lost:      cfg.Lost,
-		Now:       cfg.Now,
-		AddressOf: s.addressOf,
+		StateWriter: cfg.StateWriter,
+		RPC:         cfg.RPC,
+		Lost:        cfg.Lost,
+		Now:         cfg.Now,
+		AddressOf:   s.addressOf,
 	}
 	h.secrets = &secretapi.Handlers{
-		Control:    cfg.Control,
-		OpenSecret: cfg.OpenSecret,
+		StateWriter: cfg.StateWriter,
+		OpenSecret:  cfg.OpenSecret,
 	}
 	h.sessions = &sessionapi.Handlers{
 		Reach:     cfg.Reach,

@@ -12,7 +12,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// archive moves the invocations of command i from the state to the fake Control.
+// archive moves the invocations of command i from the state to the fake StateWriter.
 func (f *fixture) archive(i int) fleet.Digest {
 	id := fleet.CommandID(uuid(i))
 	rows := f.store.Invocations(id)
@@ -23,7 +23,7 @@ func (f *fixture) archive(i int) fleet.Digest {
 		c.History = &fleet.History{Digest: digest, Size: 1}
 		txn.PutCommand(&c)
 	})
-	f.control.set(func(c *fakeControl) { c.histories[digest] = rows })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.histories[digest] = rows })
 	return digest
 }
 
@@ -72,7 +72,7 @@ func TestArchivedCommands(t *testing.T) {
 		t.Errorf("after the seal: %+v\nbefore: %+v", after, before)
 	}
 
-	f.control.set(func(c *fakeControl) { delete(c.histories, lost) })
+	f.stateWriter.set(func(c *fakeStateWriter) { delete(c.histories, lost) })
 	for operation, req := range map[string]any{
 		"ListCommandInvocations": ssm.ListCommandInvocationsRequest{CommandId: uuid(2)},
 		"GetCommandInvocation":   ssm.GetCommandInvocationRequest{CommandId: uuid(2), InstanceId: string(nodeID(1))},

@@ -72,7 +72,7 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	store, err := p.server.cfg.Control.Read(req.Context(), true)
+	store, err := p.server.cfg.StateWriter.Read(req.Context(), true)
 	if err != nil {
 		return nil, err
 	}

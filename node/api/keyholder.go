@@ -20,7 +20,7 @@ import (
 // lookUpOperator looks up the operator or lease that has the key, first in the local state and then,
 // since that may be stale, with a consistent read.
 func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, key fleet.KeyID) (*state.Store, *fleet.Operator, error) {
-	store, err := s.cfg.Control.Read(ctx, localRead)
+	store, err := s.cfg.StateWriter.Read(ctx, localRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -28,7 +28,7 @@ func (s *Server) lookUpOperator(ctx context.Context, name fleet.OperatorName, ke
 		return store, o, nil
 	}
 
-	store, err = s.cfg.Control.Read(ctx, quorumRead)
+	store, err = s.cfg.StateWriter.Read(ctx, quorumRead)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -24,7 +24,7 @@ func TestWatchLive(t *testing.T) {
 	for i := 1; i <= 4; i++ {
 		f.setOutput(i, long, "err\n")
 	}
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			switch host {
 			case nodeID(2):
@@ -56,9 +56,9 @@ func TestWatchLive(t *testing.T) {
 			stderr[e.Output.Name] += string(e.Output.Stderr)
 			if !broke {
 				broke = true
-				f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.Unavailable, "try another") })
+				f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.Unavailable, "try another") })
 				time.AfterFunc(200*time.Millisecond, func() {
-					f.control.set(func(c *fakeControl) { c.readErr = nil })
+					f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = nil })
 					f.send(1, fleet.Success, fleet.Failed, fleet.Success, fleet.Success)
 				})
 			}
@@ -99,7 +99,7 @@ func TestWatchLiveBackpressure(t *testing.T) {
 		running[i], ended[i] = fleet.InProgress, fleet.Success
 	}
 	var asked atomic.Int64
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(ctx context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			next := req.From
 			next.Stdout = min(next.Stdout+uint64(req.Limit), uint64(len(all)))
@@ -148,7 +148,7 @@ func TestWatchLiveEndsOnRemoval(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
 	polling, stopped := make(chan struct{}), make(chan struct{})
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(ctx context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if req.From.Stdout == 0 {
 				return &rpc.ReadOutputResponse{Next: rpc.OutputPlace{Stdout: 6}, Stdout: []byte("hello\n"), Started: epoch.UnixNano()}, nil
@@ -184,7 +184,7 @@ func TestWatchNewest(t *testing.T) {
 	f := newFixture(t)
 	f.fill(1)
 	f.setOutput(1, "hello\n", "")
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(_ context.Context, _ fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if !req.Newest {
 				t.Error("the full output was requested")

@@ -64,7 +64,7 @@ func notedTeams(t *testing.T, change ...func(*Config)) (*teams, *noteList) {
 
 func TestEveryDenialIsNoted(t *testing.T) {
 	w, notes := notedTeams(t)
-	w.control.set(func(c *fakeControl) {
+	w.stateWriter.set(func(c *fakeStateWriter) {
 		c.mutate = func(string, []byte, []byte) ([]byte, error) { return nil, fleet.Errorf(fleet.Denied, "by Apply") }
 	})
 	check := func(name string, who *fixture, status int) {
@@ -94,7 +94,7 @@ func TestEveryDenialIsNoted(t *testing.T) {
 	}
 
 	// Each route denies an operator who was removed while connected.
-	s := NewServer(Config{Control: w.control, Notes: notes, Now: w.clock, Logger: discard()})
+	s := NewServer(Config{StateWriter: w.stateWriter, Notes: notes, Now: w.clock, Logger: discard()})
 	gone := &fixture{cred: identity.Credential{Operator: "gone"}}
 	for _, r := range routes {
 		req := httptest.NewRequestWithContext(context.WithValue(t.Context(), callerKey{}, apicall.Caller{Operator: "gone"}), http.MethodPost, pathOf(r.name), nil)
@@ -117,7 +117,7 @@ func TestEverySuccessIsNoted(t *testing.T) {
 		}
 	})
 	w.define(fleet.NotificationType, "alerts", []byte("{}"))
-	w.control.set(func(c *fakeControl) { c.blobs, c.state = map[fleet.Digest][]byte{}, []byte("state") })
+	w.stateWriter.set(func(c *fakeStateWriter) { c.blobs, c.state = map[fleet.Digest][]byte{}, []byte("state") })
 	logged := map[string]bool{} // operations whose audit lines raftfsm derives from log entries
 	for kind := range entry.Kind(255) {
 		logged[kind.Operation()] = true
@@ -170,7 +170,9 @@ func TestRefusedChangesAreNoted(t *testing.T) {
 		{"SendCommand", fleet.Errorf(fleet.Unknown, "timeout"), ""},
 		{"ChangeQuorum", fleet.Errorf(fleet.Unknown, "timeout"), "Unknown unknown outcome"},
 	} {
-		w.control.set(func(f *fakeControl) { f.mutate = func(string, []byte, []byte) ([]byte, error) { return nil, c.err } })
+		w.stateWriter.set(func(f *fakeStateWriter) {
+			f.mutate = func(string, []byte, []byte) ([]byte, error) { return nil, c.err }
+		})
 		w.postSigned(c.operation, `{"DocumentName":"deploy","InstanceIds":["`+host(web1)+`"],"Parameters":{"password":["hunter2"]}}`)
 		got := ""
 		for _, a := range notes.take() {

@@ -58,7 +58,7 @@ func (f *fixture) fill(n int) {
 			txn.PutNode(newNode(i, fmt.Sprintf("web%d", i), map[string]string{"n": fmt.Sprint(i), "env": []string{"prod", "test"}[i%2]}))
 		}
 	})
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.seen = map[fleet.NodeID]presence.Seen{
 			nodeID(1): {LastSeen: epoch.Add(-10 * time.Second), Version: "1.2.3", Warnings: []string{"ClockOff"}},
 			nodeID(2): {LastSeen: epoch.Add(-10 * time.Minute), Version: "1.2.2"},
@@ -288,7 +288,7 @@ func detailOf(i int) fleet.Digest { return fleet.Sum(fmt.Append(nil, "detail of 
 
 // setOutput stores node i's output as a single step.
 func (f *fixture) setOutput(i int, stdout, stderr string) {
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		if c.details == nil {
 			c.details, c.blobs = map[fleet.Digest]*runcmd.Detail{}, map[fleet.Digest][]byte{}
 		}
@@ -300,7 +300,7 @@ func (f *fixture) setOutput(i int, stdout, stderr string) {
 }
 
 // stream stores short text inline and long text in a blob.
-func (f *fakeControl) stream(text string) runcmd.StreamDetail {
+func (f *fakeStateWriter) stream(text string) runcmd.StreamDetail {
 	s := runcmd.StreamDetail{Total: uint64(len(text)), Digest: fleet.Sum([]byte(text)), Stored: uint64(len(text))}
 	if len(text) <= 4096 {
 		s.Inline = []byte(text)
@@ -521,7 +521,7 @@ func TestGetCommandOutput(t *testing.T) {
 		t.Errorf("invalid stream: %v", err)
 	}
 	// A blob that is gone is an error, not an empty output.
-	f.control.set(func(c *fakeControl) { clear(c.blobs) })
+	f.stateWriter.set(func(c *fakeStateWriter) { clear(c.blobs) })
 	if _, err := read(fleet.GetCommandOutputRequest{InstanceId: nodeID(1)}); fleet.KindOf(err) != fleet.Unavailable {
 		t.Errorf("lost blob: %v", err)
 	}
@@ -628,7 +628,7 @@ func TestWatchNoticesALostQuorum(t *testing.T) {
 	err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id}, func(fleet.WatchEvent) error {
 		if !began {
 			began = true
-			f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
+			f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.NoQuorum, "no quorum: 1 of 3 voters") })
 		}
 		return nil
 	})
@@ -651,9 +651,9 @@ func TestWatchReconnects(t *testing.T) {
 		}
 		if e.Command != nil && !broke {
 			broke = true
-			f.control.set(func(c *fakeControl) { c.readErr = fleet.Errorf(fleet.Unavailable, "try another") })
+			f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = fleet.Errorf(fleet.Unavailable, "try another") })
 			time.AfterFunc(200*time.Millisecond, func() {
-				f.control.set(func(c *fakeControl) { c.readErr = nil })
+				f.stateWriter.set(func(c *fakeStateWriter) { c.readErr = nil })
 				f.send(1, fleet.Success, fleet.Success)
 			})
 		}
@@ -690,7 +690,7 @@ func TestStatusAndQuorum(t *testing.T) {
 	})
 	f.fill(5)
 	f.send(1, fleet.Pending)
-	f.control.set(func(c *fakeControl) {
+	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.quorum.Servers = []statewriter.ServerView{
 			{ID: nodeID(1), Voter: true, Reachable: true, Applied: 9}, {ID: nodeID(2), Voter: true}, {ID: nodeID(3), Voter: true, Reachable: true},
 			{ID: nodeID(4), Reachable: true},

@@ -28,7 +28,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Values for the stale parameter of Control.Read.
+// Values for the stale parameter of StateWriter.Read.
 const (
 	localRead  = true  // this host's copy of the state, which may be behind
 	quorumRead = false // includes every acknowledged write

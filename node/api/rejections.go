@@ -39,7 +39,7 @@ func (s *Server) noteRejection(ctx context.Context, address string, p *identity.
 	}
 
 	forThisConnection := p.Operation == identity.OperationConnect && p.Body == binding
-	if store, err := s.cfg.Control.Read(ctx, localRead); err == nil && forThisConnection {
+	if store, err := s.cfg.StateWriter.Read(ctx, localRead); err == nil && forThisConnection {
 		if o := signerOf(store, p); o != nil {
 			a.Operator, a.Parent = o.Name, o.Parent
 		}

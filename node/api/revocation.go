@@ -20,7 +20,7 @@ const revokeGrace = time.Second
 // frees the connection slots.
 func (s *Server) closeRevoked(ctx context.Context) {
 	for {
-		store, err := s.cfg.Control.Read(ctx, true)
+		store, err := s.cfg.StateWriter.Read(ctx, true)
 		if err != nil {
 			return // a stale read fails only on shutdown
 		}

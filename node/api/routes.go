@@ -170,7 +170,7 @@ func (s *Server) mutate(ctx context.Context, c *apicall.Call) error {
 		}
 	}
 
-	response, err := s.cfg.Control.Mutate(statewriter.WithSource(ctx, c.Request.RemoteAddr), c.Op.Name, c.Body, proof)
+	response, err := s.cfg.StateWriter.Mutate(statewriter.WithSource(ctx, c.Request.RemoteAddr), c.Op.Name, c.Body, proof)
 	if err != nil {
 		return err
 	}

@@ -159,7 +159,7 @@ func newAuditedTeams(t *testing.T) *teams {
 			return nil, fleet.Errorf(fleet.Unavailable, "no route to hush-voter")
 		}
 	})}
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.AuditLevel, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
 	w.line(parameterChange("/hush-path/hush-name"))
 	w.line(fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostLost}, Voter: nodeID(hushVoter)}, hushDB)
 	w.define(fleet.NotificationType, "hush-notification", []byte(`{"Webhook":{"URL":"https://hush-hook.example/"}}`))
@@ -265,7 +265,7 @@ func (w *teams) dryRun(operation string, body, proof []byte) ([]byte, error) {
 // that can be limited. Each request works for an administrator and is outside the lead's roles.
 func TestEveryChangeIsScoped(t *testing.T) {
 	w := newTeams(t)
-	w.control.set(func(c *fakeControl) { c.mutate = w.dryRun })
+	w.stateWriter.set(func(c *fakeStateWriter) { c.mutate = w.dryRun })
 	key, theirs, until := newKey(t).Public(), w.theirs.key(), epoch.Add(time.Hour).Unix()
 	define := func(name string, content []byte) client.Change {
 		return client.Change{DefineItem: fleet.DefineItem{Name: name}, Content: content}

@@ -124,7 +124,7 @@ func TestScopedCommands(t *testing.T) {
 	testcheck.Error(t, web.Call(t.Context(), "ListCommandInvocations", byIndex, nil), fleet.Invalid, "NextToken")
 
 	// Without its archive, the status on the visible targets is unknown.
-	w.control.set(func(c *fakeControl) { clear(c.histories) })
+	w.stateWriter.set(func(c *fakeStateWriter) { clear(c.histories) })
 	all := list(ssm.ListCommandsRequest{})
 	if c := all[slices.IndexFunc(all, func(c ssm.Command) bool { return c.CommandId == uuid(mixedArchived) })]; c.Status != "" || c.CompletedCount != 0 {
 		t.Errorf("a lost archive: %+v", c)
@@ -144,7 +144,7 @@ func TestScopedCommands(t *testing.T) {
 func TestScopedWatch(t *testing.T) {
 	w := newTeams(t)
 	pulling := make(chan bool, 10) // signals output fetches from the host that changes teams
-	w.control.set(func(c *fakeControl) {
+	w.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(ctx context.Context, id fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
 			if req.From.Stdout == 0 {
 				return &rpc.ReadOutputResponse{Next: rpc.OutputPlace{Stdout: 1}, Stdout: []byte("x")}, nil

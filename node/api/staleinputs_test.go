@@ -57,7 +57,7 @@ func TestMovedSnapshotLabelEndsCompliance(t *testing.T) {
 	report := inventory.Report{Fleet: w.cred.Fleet, Node: nodeID(web1), Made: epoch.UnixNano(), Parts: []inventoryspec.Part{part}}
 	signed, err := inventory.ParseReport(report.Sign(w.cred.Key))
 	testcheck.NoError(t, err)
-	testcheck.NoError(t, w.facts.Take(t.Context(), signed, map[fleet.Digest][]byte{part.Digest: rows}))
+	testcheck.NoError(t, w.inventoryDB.Take(t.Context(), signed, map[fleet.Digest][]byte{part.Digest: rows}))
 
 	for name, want := range map[string]string{"dec": patching.Compliant, "jan": patching.Unknown} {
 		s := &snapshot.Snapshot{Created: epoch.Format(time.RFC3339), MaxAgeDays: 90}

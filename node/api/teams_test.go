@@ -36,15 +36,15 @@ import (
 type teams struct {
 	*fixture // as the administrator
 
-	web        *fixture // uses the web hosts
-	lease      *fixture // a lease of web, with the same role
-	lead       *fixture // also manages the team's hosts, names and operators
-	other      *fixture // a member of the other team
-	theirs     *fixture // a lease of other
-	stateAdmin *fixture // like web, and manages the team's associations
-	sessions   []fleet.SessionSummary
-	facts      *inventorydb.Facts
-	voter      *factsHost
+	web         *fixture // uses the web hosts
+	lease       *fixture // a lease of web, with the same role
+	lead        *fixture // also manages the team's hosts, names and operators
+	other       *fixture // a member of the other team
+	theirs      *fixture // a lease of other
+	stateAdmin  *fixture // like web, and manages the team's associations
+	sessions    []fleet.SessionSummary
+	inventoryDB *inventorydb.DB
+	voter       *factsHost
 }
 
 // Hosts, by the number that nodeID takes.
@@ -103,7 +103,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	index := &factsHost{dir: t.TempDir()}
 	inventories := inventorydb.New(index)
 	w.fixture = newFixture(t, append([]func(*Config){func(cfg *Config) {
-		cfg.Facts, cfg.Sessions, cfg.OperatorRate = inventories, w.listSessions, quota.Rate{PerSecond: 1e6, Burst: 1e6}
+		cfg.InventoryDB, cfg.Sessions, cfg.OperatorRate = inventories, w.listSessions, quota.Rate{PerSecond: 1e6, Burst: 1e6}
 		cfg.Catalog, cfg.Runs = w.catalog, w.runs
 		addStoredFiles(t, cfg)
 		cfg.Warnings = func() []fleet.Warning { return []fleet.Warning{{Code: "Own", Message: "hush-warning"}} }
@@ -121,14 +121,14 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 			return err
 		}
 	}}, change...)...)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.RoleLevel, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
 	w.seedHosts()
 	w.seedOperators()
 	w.seedCommands()
 	w.seedObjects()
 	w.seedWindows()
 
-	index.store, w.facts, w.voter = w.store, inventories, index
+	index.store, w.inventoryDB, w.voter = w.store, inventories, index
 	w.seedAssociations()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -149,7 +149,7 @@ func (w *teams) seedHosts() {
 		txn.PutRemoval(&fleet.Removal{Node: *newNode(hushRemoved, "hush-old", dbLabels), Operator: "hush-operator", Index: 1})
 		txn.PutRemoval(&fleet.Removal{Node: *newNode(webRemoved, "web0", webLabels), Operator: "admin", ReplacedBy: nodeID(hushDB), Index: 2})
 	})
-	w.control.set(func(c *fakeControl) {
+	w.stateWriter.set(func(c *fakeStateWriter) {
 		c.eligible, c.state = []fleet.NodeID{nodeID(hushEligible)}, []byte("hush-state")
 		c.quorum.Servers = append(c.quorum.Servers, statewriter.ServerView{ID: nodeID(hushEligible)})
 		c.seen = map[fleet.NodeID]presence.Seen{
@@ -295,7 +295,7 @@ func (w *teams) listSessions(_ context.Context, q *fleet.ListSessionSummariesReq
 
 // as returns the fixture for a new key.
 func (f *fixture) as(name fleet.OperatorName) *fixture {
-	other := &fixture{t: f.t, fsm: f.fsm, store: f.store, control: f.control, cred: f.cred, addr: f.addr, logged: f.logged, now: f.clock()}
+	other := &fixture{t: f.t, fsm: f.fsm, store: f.store, stateWriter: f.stateWriter, cred: f.cred, addr: f.addr, logged: f.logged, now: f.clock()}
 	other.cred.Operator, other.cred.Key = name, newKey(f.t)
 	return other
 }

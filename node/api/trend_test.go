@@ -31,7 +31,7 @@ func (f trendFixture) Stamp() time.Time { return f.clock() }
 func TestTrendsOverSeveralDays(t *testing.T) {
 	f, ctx := trendFixture{&inventoryFixture{dir: t.TempDir()}}, t.Context()
 	index := inventorydb.New(f)
-	f.fixture = newFixture(t, func(c *Config) { c.Facts = index })
+	f.fixture = newFixture(t, func(c *Config) { c.InventoryDB = index })
 	t.Cleanup(func() { testcheck.NoError(t, index.Run(ctx)) })
 	f.advance(-5 * 24 * time.Hour)
 
@@ -90,7 +90,7 @@ func TestTrendsOverSeveralDays(t *testing.T) {
 			reporters[name](scan)
 		}
 	}
-	f.control.set(func(c *fakeControl) { c.seen = seen })
+	f.stateWriter.set(func(c *fakeStateWriter) { c.seen = seen })
 	f.define(definition.RuleType, "missing", []byte("SELECT node FROM patch WHERE State = 'Missing'"))
 	f.define(definition.RuleType, "passes", []byte("SELECT node FROM node WHERE node = 'other'"))
 

@@ -133,7 +133,7 @@ func (f *Fleet) endedOn(n *Node, id fleet.CommandID) (*fleet.Command, map[string
 	rows := store.Invocations(id)
 	if command.History != nil { // the rows have been archived
 		var err error
-		rows, err = v.Control.History(f.T.Context(), command)
+		rows, err = v.StateWriter.History(f.T.Context(), command)
 		f.must(err, "read the archived rows of "+string(id))
 	}
 

@@ -37,7 +37,7 @@ func (n *Node) StateMachine() *raftfsm.FSM { return n.RaftMember().FSM }
 
 // TryPropose proposes an entry on the leader, without going through the API.
 func (n *Node) TryPropose(ctx context.Context, body entry.Body) error {
-	_, err := n.Voter().Control.Propose(ctx, body)
+	_, err := n.Voter().StateWriter.Propose(ctx, body)
 	return err
 }
 

@@ -56,7 +56,7 @@ type CreateActivationV1 struct {
 	Replaces string `json:"Replaces,omitempty"`
 
 	// These fields have no effect, and are stored only to be returned to SSM clients. They require
-	// RoleLevel.
+	// Level5.
 	IamRole     string `json:"IamRole,omitempty"`
 	LiteralTags bool   `json:"LiteralTags,omitempty"` // the client wrote PatchGroup, not "Patch Group"
 }

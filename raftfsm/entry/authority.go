@@ -20,11 +20,11 @@ type Authority struct {
 	Proof   []byte `msgpack:"p"` // identity.SignedProof, encoded
 
 	// Source is the client's address according to the voter that received the request. It is set
-	// from AuditLevel on, and only the audit trail uses it.
+	// from Level5 on, and only the audit trail uses it.
 	Source string `msgpack:"sa,omitempty"`
 
 	// Claimed is the address of the client's own client, if it is a gateway or console. It is set
-	// from PersonLevel on.
+	// from Level6 on.
 	Claimed string `msgpack:"ca,omitempty"`
 }
 

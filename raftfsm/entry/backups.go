@@ -48,29 +48,29 @@ type ScheduleBackupV1 struct {
 	Directory  string   `json:"Directory,omitempty"`  // on each voter
 	Keep       int      `json:"Keep,omitempty"`       // 1 to MaxBackupsKept, on each voter
 	Recipients []string `json:"Recipients,omitempty"` // age public keys
-	Owner      string   `json:"Owner,omitempty"`      // a service account; requires RoleLevel
-	Audit      bool     `json:"Audit,omitempty"`      // includes the audit trail; requires RecoveryLevel
-	Keys       bool     `json:"Keys,omitempty"`       // includes each voter's host identity; requires BackupKeysLevel
-	Files      bool     `json:"Files,omitempty"`      // includes stored files; requires TrustLevel
+	Owner      string   `json:"Owner,omitempty"`      // a service account; requires Level5
+	Audit      bool     `json:"Audit,omitempty"`      // includes the audit trail; requires Level6
+	Keys       bool     `json:"Keys,omitempty"`       // includes each voter's host identity; requires Level7
+	Files      bool     `json:"Files,omitempty"`      // includes stored files; requires Level8
 }
 
-// NamesAudit reports whether a ScheduleBackupV1 has the field Audit. Voters below RecoveryLevel
+// NamesAudit reports whether a ScheduleBackupV1 has the field Audit. Voters below Level6
 // reject it even if it is false.
 func NamesAudit(request []byte) bool {
 	var fields map[string]json.RawMessage
 	return json.Unmarshal(request, &fields) == nil && fields["Audit"] != nil
 }
 
-// NeedsBackupKeysLevel reports whether a ScheduleBackupV1 has the field Keys. Voters below
-// BackupKeysLevel reject it even if it is false.
-func NeedsBackupKeysLevel(request []byte) bool {
+// NamesBackupKeys reports whether a ScheduleBackupV1 has the field Keys. Voters below
+// Level7 reject it even if it is false.
+func NamesBackupKeys(request []byte) bool {
 	var fields struct{ Keys json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.Keys != nil
 }
 
-// NeedsBackupFilesLevel reports whether a ScheduleBackupV1 has the field Files. Voters below
-// TrustLevel reject it even if it is false.
-func NeedsBackupFilesLevel(request []byte) bool {
+// NamesBackupFiles reports whether a ScheduleBackupV1 has the field Files. Voters below
+// Level8 reject it even if it is false.
+func NamesBackupFiles(request []byte) bool {
 	var fields struct{ Files json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.Files != nil
 }

@@ -8,9 +8,6 @@ import (
 	"fleet/node/lib/wire"
 )
 
-// ChangeLevel is the feature level from which one transaction can change definitions of several types.
-const ChangeLevel uint32 = 7
-
 // Limits of a change.
 const (
 	MaxChange      = fleet.MaxChangeRequest // in bytes; the encoding is smaller than the request's JSON

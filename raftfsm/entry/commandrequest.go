@@ -69,23 +69,23 @@ type SendCommandV1 struct {
 	// that one compromised voter cannot resolve the name to a different host.
 	InstanceName string `json:"InstanceName,omitempty"`
 
-	// Notify names the notifications that report the command's end. It needs AuditLevel.
+	// Notify names the notifications that report the command's end. It needs Level5.
 	Notify []string `json:"Notify,omitempty"`
 
-	// ServiceRoleArn is only returned to SSM clients. It needs RoleLevel.
+	// ServiceRoleArn is only returned to SSM clients. It needs Level5.
 	ServiceRoleArn string `json:"ServiceRoleArn,omitempty"`
 
-	// Destinations is notification.Destinations in JSON. Apply only stores it. It needs DestinationLevel.
+	// Destinations is notification.Destinations in JSON. Apply only stores it. It needs Level6.
 	Destinations string `json:"Destinations,omitempty"`
 
-	// PatchRun is the place of a patch installation in its run. It needs PatchRunLevel.
+	// PatchRun is the place of a patch installation in its run. It needs Level7.
 	PatchRun *fleet.PatchRunPart `json:"PatchRun,omitempty"`
 
-	// OnOffline lets the leader give up on hosts that go offline. It needs TrustLevel.
+	// OnOffline lets the leader give up on hosts that go offline. It needs Level8.
 	OnOffline fleet.OnOffline `json:"OnOffline,omitempty"`
 
 	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
-	// PackIDs). Parsing moves it to the front of Targets. It needs RoleLevel.
+	// PackIDs). Parsing moves it to the front of Targets. It needs Level5.
 	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 }
 
@@ -353,32 +353,32 @@ func (r *SendCommandV1) namesCapabilities() bool {
 }
 
 // NamesOnOffline reports whether an encoded SendCommandV1 has the field OnOffline, which voters below
-// TrustLevel reject even if it is empty.
+// Level8 reject even if it is empty.
 func NamesOnOffline(request []byte) bool {
 	var fields struct{ OnOffline json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.OnOffline != nil
 }
 
 // NamesCapabilities reports whether an encoded SendCommandV1 has fleet.NeedsParameter, which voters
-// below TrustLevel treat as an ordinary parameter.
+// below Level8 treat as an ordinary parameter.
 func NamesCapabilities(request []byte) bool {
 	var r SendCommandV1
 	return json.Unmarshal(request, &r) == nil && r.namesCapabilities()
 }
 
-// PermissionAt is Permission for Apply. Below TrustLevel, the role must allow fleet.NeedsParameter.
+// PermissionAt is Permission for Apply. Below Level8, the role must allow fleet.NeedsParameter.
 func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
 	need := r.Permission()
-	if level < TrustLevel && r.namesCapabilities() {
+	if level < Level8 && r.namesCapabilities() {
 		need.Parameters[fleet.NeedsParameter] = r.Parameters[fleet.NeedsParameter]
 	}
 	return need
 }
 
-// NeedsPackageCheckLevel reports whether an encoded SendCommandV1 has policy.PackageCheckParameter.
-// Voters below PackageCheckLevel treat that marker as an ordinary parameter, and deny the request
+// MarksPackageCheck reports whether an encoded SendCommandV1 has policy.PackageCheckParameter.
+// Voters below Level7 treat that marker as an ordinary parameter, and deny the request
 // if the operator's role is limited to specific documents.
-func NeedsPackageCheckLevel(request []byte) bool {
+func MarksPackageCheck(request []byte) bool {
 	var r SendCommandV1
 	return json.Unmarshal(request, &r) == nil && r.checksPackage()
 }

@@ -69,7 +69,7 @@ type Mint struct {
 	N         uint32          `msgpack:"n"` // the command's current mint number plus one
 	NotBefore int64           `msgpack:"b"`
 
-	// Extend also extends the delivery deadline; see raftfsm.ExtendedDeadline. It needs ExtendLevel.
+	// Extend also extends the delivery deadline; see raftfsm.ExtendedDeadline. It needs Level7.
 	Extend bool `msgpack:"x,omitempty"`
 }
 
@@ -161,7 +161,7 @@ type Expire struct {
 	Said []Said `msgpack:"w,omitempty"` // at most MaxSaid, ascending by Index
 
 	// NotAttempted lists the targets that the leader never tried to reach, in ascending order. It
-	// only selects their reason, and needs ExtendLevel.
+	// only selects their reason, and needs Level7.
 	NotAttempted []uint32 `msgpack:"n,omitempty"`
 
 	// Offline lists targets that the leader gives up on, in ascending order; see fleet.OnOffline. An

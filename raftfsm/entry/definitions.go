@@ -92,7 +92,7 @@ type DefineItemV1 struct {
 	Attributes map[string]string `json:"Attributes,omitempty"`
 	Labels     []LabelMoveV1     `json:"Labels,omitempty"`
 
-	// These require RoleLevel.
+	// These require Level5.
 	Annotations     map[string]string `json:"Annotations,omitempty"`
 	DropAnnotations []string          `json:"DropAnnotations,omitempty"`
 }
@@ -107,8 +107,8 @@ type LabelMoveV1 struct {
 	To    uint32 `json:"To,omitempty"`
 }
 
-// NeedsRoleLevel reports whether any item names an owner or changes annotations.
-func (r *DefineV1) NeedsRoleLevel() bool {
+// NamesRoleFields reports whether any item names an owner or changes annotations.
+func (r *DefineV1) NamesRoleFields() bool {
 	return slices.ContainsFunc(r.Items, func(item DefineItemV1) bool {
 		return item.Attributes[fleet.OwnerAttribute] != "" || item.Annotates()
 	})
@@ -117,7 +117,7 @@ func (r *DefineV1) NeedsRoleLevel() bool {
 // ParseDefine reads the request of a Define.
 func ParseDefine(b []byte) (*DefineV1, error) {
 	// Voters of different releases must agree on whether a request is valid. Releases from before
-	// the feature level RoleLevel reject the two annotation keys as unknown, even with a null value.
+	// Level5 reject the two annotation keys as unknown, even with a null value.
 	// This release would decode null as an absent field and accept it, so look for null explicitly.
 	// Malformed JSON is left for parse to report.
 	var raw struct {
@@ -220,7 +220,7 @@ func (i *DefineItemV1) checkAnnotations() error {
 }
 
 // checkAttributes validates attributes. Keys that start with "fleet:" are reserved for future
-// feature levels, except fleet.OwnerAttribute, which requires RoleLevel.
+// feature levels, except fleet.OwnerAttribute, which requires Level5.
 func (i *DefineItemV1) checkAttributes() error {
 	size := 0
 	for k, v := range i.Attributes {
@@ -330,7 +330,7 @@ func checkUses(uses []UseV1) error {
 // CheckDigests rejects a new version whose SHA256 is all zeros. That digest needs no content, and
 // Restore rejects a version without one, so no later snapshot or backup could be loaded.
 //
-// It is not part of ParseDefine, because voters below DigestLevel accept such a request.
+// It is not part of ParseDefine, because voters below Level7 accept such a request.
 func (r *DefineV1) CheckDigests() error {
 	for _, item := range r.Items {
 		if item.SHA256 != "" && item.Digest().IsZero() {

@@ -110,6 +110,6 @@ type DerivedEffect struct {
 	Request     []byte      `msgpack:"q"`
 	Attestation Attestation `msgpack:"a"`
 
-	// Content is the parameter value whose digest is in the Request. It needs RunbookCallsLevel.
+	// Content is the parameter value whose digest is in the Request. It needs Level7.
 	Content []byte `msgpack:"c,omitempty"`
 }

@@ -187,7 +187,7 @@ type SignalV1 struct {
 	SHA256       string `json:"SHA256,omitempty"`
 
 	// PackedInstanceIds adds a target to the window of a rollout: the result of PackIDs, in base64.
-	// It needs RoundLevel.
+	// It needs Level6.
 	PackedInstanceIds string `json:"PackedInstanceIds,omitempty"`
 }
 

@@ -45,7 +45,7 @@ type CreateLeaseV1 struct {
 	Until     int64    `json:"Until"` // Unix seconds
 
 	Login  *fleet.Login `json:"Login,omitempty"`
-	Parent string       `json:"Parent,omitempty"` // a service account; see NeedsAccessLevel
+	Parent string       `json:"Parent,omitempty"` // a service account; see NamesAccessFields
 }
 
 // ParseCreateLease reads the request of a CreateLease.

@@ -155,7 +155,7 @@ type PutOperatorV1 struct {
 	May       []string `json:"May"`                 // replaces all previous permissions
 	Until     int64    `json:"Until,omitempty"`     // Unix seconds; 0 means no expiry
 
-	// These require RoleLevel.
+	// These require Level5.
 	Roles   []string `json:"Roles,omitempty"`   // instead of May
 	Service bool     `json:"Service,omitempty"` // create a service account, which has no key
 }

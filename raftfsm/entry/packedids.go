@@ -60,13 +60,13 @@ func (r *SignalV1) Hosts() ([]string, error) {
 	return unpack(packed)
 }
 
-// ErrPackedRollout rejects a SignalV1 for which NeedsRoundLevel is true.
+// ErrPackedRollout rejects a SignalV1 for which NamesPackedHosts is true.
 var ErrPackedRollout = fleet.Errorf(fleet.Invalid, "PackedInstanceIds requires release 0.4.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help").Because(fleet.PackedUnsupported)
 
-// NeedsRoundLevel reports whether a SignalV1 has the field that voters below RoundLevel reject.
+// NamesPackedHosts reports whether a SignalV1 has the field that voters below Level6 reject.
 // They reject it even if its value is empty.
-func NeedsRoundLevel(request []byte) bool {
+func NamesPackedHosts(request []byte) bool {
 	var fields struct{ PackedInstanceIds json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.PackedInstanceIds != nil
 }

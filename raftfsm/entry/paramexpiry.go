@@ -1,8 +1,5 @@
 package entry
 
-// ParameterPolicyLevel is the feature level from which voters enforce parameter policies.
-const ParameterPolicyLevel uint32 = 7
-
 // ExpireParameter deletes a parameter whose Expiration policy is due. An operator has signed the
 // policy, and Apply checks the entry against that.
 type ExpireParameter struct {
@@ -10,7 +7,7 @@ type ExpireParameter struct {
 	Name  string `msgpack:"p"`
 
 	// Removal has the voters' word that the time has come, because the leader alone chooses Stamp.
-	// It is required from TrustLevel, and absent before.
+	// It is required from Level8, and absent before.
 	Removal *DerivedEffect `msgpack:"r,omitempty"`
 }
 

@@ -13,9 +13,9 @@ const MaxPatchRunHosts = 3000
 // patchDocument is the built-in document that scans for patches and installs them.
 const patchDocument = "AWS-RunPatchBaseline"
 
-// NeedsPatchRunLevel reports whether a SendCommandV1 has the field that voters below
-// PatchRunLevel reject. They reject it even if its value is null.
-func NeedsPatchRunLevel(request []byte) bool {
+// NamesPatchRun reports whether a SendCommandV1 has the field that voters below
+// Level7 reject. They reject it even if its value is null.
+func NamesPatchRun(request []byte) bool {
 	var fields struct{ PatchRun json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.PatchRun != nil
 }

@@ -6,16 +6,13 @@ import (
 	"fleet/node/fleet"
 )
 
-// PersonalAccountLevel is the feature level from which people get their own accounts on hosts.
-const PersonalAccountLevel uint32 = 7
-
-// ErrPersonalAccountLevel rejects a role or session that needs PersonalAccountLevel.
+// ErrPersonalAccountLevel rejects a role or session that needs Level7.
 var ErrPersonalAccountLevel = fleet.Errorf(fleet.Conflict, "personal accounts require release 0.5.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
-// NeedsPersonalAccountLevel reports whether a SendCommandV1 asks for a personal account, or the
+// NamesPersonalAccount reports whether a SendCommandV1 asks for a personal account, or the
 // content of a role has Groups. Older voters reject that field even if its value is empty.
-func NeedsPersonalAccountLevel(body []byte) bool {
+func NamesPersonalAccount(body []byte) bool {
 	var fields struct {
 		RunAs string
 		Rules []struct{ Groups json.RawMessage }

@@ -16,7 +16,7 @@ type Release struct {
 	Indexes []uint32        `msgpack:"i"` // 1 to MaxReleased target indexes, in ascending order
 
 	// Renew means that the targets are already released. They keep their concurrency slots, and their
-	// time to start begins again. It needs ExtendLevel.
+	// time to start begins again. It needs Level7.
 	Renew bool `msgpack:"r,omitempty"`
 }
 

@@ -25,7 +25,7 @@ type Server struct {
 
 // A server's address in Raft is its ID, followed by a space and its key if it has one. The key is so
 // committed in the same entry as the membership, and is known as soon as Raft has started. Releases
-// below entry.TrustLevel dial the address as it is, and must not see a key.
+// below entry.Level8 dial the address as it is, and must not see a key.
 func (s Server) address() raft.ServerAddress {
 	if s.Key.IsZero() {
 		return raft.ServerAddress(s.ID)

@@ -247,7 +247,7 @@ const CleanupGrace = time.Hour
 // currentStarter is like Starter, except that an execution that has begun can continue under a later
 // login of the same person, or during CleanupGrace.
 func (v View) currentStarter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
-	if v.Features() >= entry.AccessLevel && e.Started != 0 {
+	if v.Features() >= entry.Level6 && e.Started != 0 {
 		o, err := v.Sponsor(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart), stamp)
 		if err == nil && mayContinue(o, e, stamp) {
 			return o, nil

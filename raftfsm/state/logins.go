@@ -20,7 +20,7 @@ import (
 // Provider returns an identity provider and its version.
 func (v View) Provider(name string) (*fleet.IdentityProvider, *fleet.DefinitionVersion, error) {
 	version := v.Newest(fleet.ProviderType, name)
-	rolesSince := v.RolesSince() // when the fleet reached entry.RoleLevel, or 0
+	rolesSince := v.RolesSince() // when the fleet reached entry.Level5, or 0
 
 	// Below that level, the signer of a provider's definition was not checked. A version from that
 	// time cannot be trusted to grant roles, so it is treated as missing.

@@ -4,7 +4,7 @@ package state
 // operator or a service account, which is an operator without a key. This file looks owners up by name.
 //
 // Names can be reused after a removal, so the lookups also take a stamp: the time of a log entry, in
-// Unix nanoseconds. entry.RoleLevel is the feature level that introduced roles and service accounts.
+// Unix nanoseconds. entry.Level5 is the feature level that introduced roles and service accounts.
 
 import (
 	"fleet/node/fleet"
@@ -35,7 +35,7 @@ func (v View) ServiceAccountAt(name fleet.OperatorName, stamp int64) *fleet.Oper
 // patchOwner returns the built-in service account, or nil until all voters know it. It never
 // changes, so it has no row.
 func (v View) patchOwner() *fleet.Operator {
-	if v.Features() < entry.PatchOwnerLevel {
+	if v.Features() < entry.Level7 {
 		return nil
 	}
 	account := &fleet.Operator{Name: policy.PatchOwner, Roles: []string{policy.Patcher}}
@@ -44,7 +44,7 @@ func (v View) patchOwner() *fleet.Operator {
 
 // Owner returns the operator or service account that owns an object stored at stamp, or nil if
 // the owner was removed. An operator re-created under the same name does not inherit the
-// object, unless the operator was re-created before the fleet reached entry.RoleLevel.
+// object, unless the operator was re-created before the fleet reached entry.Level5.
 func (v View) Owner(name fleet.OperatorName, stamp int64) *fleet.Operator {
 	if name == policy.PatchOwner {
 		return v.patchOwner()

@@ -40,7 +40,7 @@ type AccountLogin struct {
 }
 
 // AccountLogin returns the login of an account. It is nil for an operator's account, and for one that was
-// allocated below entry.TrustLevel.
+// allocated below entry.Level8.
 func (v View) AccountLogin(owner string) *AccountLogin {
 	return first[AccountLogin](v, "accountlogins", "id", owner)
 }

@@ -81,13 +81,13 @@ func (v View) operatorAt(name fleet.OperatorName, key fleet.KeyID, stamp int64) 
 // withPermissionsAt returns an operator with the permissions that they had at stamp. Each element of o.Past
 // holds the permissions from before one change, so withPermissionsAt undoes the later changes, newest first.
 //
-// Since roles were introduced (entry.RoleLevel), a change is always stamped later than the requests
+// Since roles were introduced (entry.Level5), a change is always stamped later than the requests
 // before it. Earlier changes were not, so a request with the same stamp may have come before or after
 // one. It then gets both the old and the new permissions.
 func withPermissionsAt(o *fleet.Operator, stamp int64) *fleet.Operator {
 	was := *o
 	for _, old := range slices.Backward(o.Past) {
-		// Roles and service accounts exist only from entry.RoleLevel.
+		// Roles and service accounts exist only from entry.Level5.
 		mayPredateRoles := len(was.Roles) == 0 && len(old.Roles) == 0 && !o.Service()
 
 		switch {

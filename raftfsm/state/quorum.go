@@ -21,7 +21,7 @@ func (v View) Features() uint32 {
 	return entry.BaseLevel
 }
 
-// RolesSince returns the stamp at which the feature level reached entry.RoleLevel, or 0.
+// RolesSince returns the stamp at which the feature level reached entry.Level5, or 0.
 func (v View) RolesSince() int64 {
 	if row := first[featuresRow](v, "features", "id", ""); row != nil {
 		return row.rolesSince
@@ -32,7 +32,7 @@ func (v View) RolesSince() int64 {
 // SetFeatures sets Features at stamp.
 func (t *Txn) SetFeatures(level uint32, stamp int64) {
 	row := &featuresRow{level: level}
-	if level >= entry.RoleLevel {
+	if level >= entry.Level5 {
 		row.rolesSince = cmp.Or(t.RolesSince(), stamp)
 	}
 	t.put("features", row)

@@ -200,7 +200,7 @@ func TestMemberWithoutRecordedKey(t *testing.T) {
 		f.addToRaft("eligible", fleet.PublicKey{})
 		f.wantAccepted("a non-voter before keys are recorded", f.admit(member("eligible")))
 
-		f.Write(func(txn *state.Txn) { txn.SetFeatures(entry.TrustLevel, 1) })
+		f.Write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, 1) })
 
 		f.wantRefused("a non-voter", f.admit(member("eligible")), fleet.Denied)
 		f.wantAccepted("a voter", f.admit(leaving))

@@ -31,21 +31,21 @@ import (
 
 // Config lists what a Delivery needs.
 type Config struct {
-	Self     *self.Host
-	View     *fleetview.View
-	Member   *raftmember.Member
-	Ring     func() *gossip.Ring // returns nil while this host is not gossiping
-	Seen     *presence.Table     // the heartbeats that this host has received
-	Orders   *receiver.Orders
-	Version  string      // of the binary
-	Direct   int         // the largest number of targets for which no relays are used; 0 selects the default
-	NoRelays func() bool // disables relays, for comparisons in tests
-	Control  *statewriter.Control
-	Signer   *cosign.Signer
-	Copies   *outputcopy.Replicator
-	Reach    *inboundprobe.Prober
-	Apart    func(*fleet.Command) func(fleet.NodeID) bool // reports whether a target must wait for other hosts to finish
-	Now      func() time.Time
+	Self        *self.Host
+	View        *fleetview.View
+	Member      *raftmember.Member
+	Ring        func() *gossip.Ring // returns nil while this host is not gossiping
+	Seen        *presence.Table     // the heartbeats that this host has received
+	Orders      *receiver.Orders
+	Version     string      // of the binary
+	Direct      int         // the largest number of targets for which no relays are used; 0 selects the default
+	NoRelays    func() bool // disables relays, for comparisons in tests
+	StateWriter *statewriter.Writer
+	Signer      *cosign.Signer
+	Copies      *outputcopy.Replicator
+	Reach       *inboundprobe.Prober
+	Apart       func(*fleet.Command) func(fleet.NodeID) bool // reports whether a target must wait for other hosts to finish
+	Now         func() time.Time
 }
 
 // Delivery connects a quorum member's dispatcher to the hosts.
@@ -66,7 +66,7 @@ func New(cfg Config) *Delivery {
 func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 	return dispatch.New(dispatch.Config{
 		Store:     d.cfg.Member.Store,
-		Propose:   d.cfg.Control.Propose,
+		Propose:   d.cfg.StateWriter.Propose,
 		Collect:   d.cfg.Signer.Collect,
 		StaleMint: cosign.ErrStaleMint,
 		Deliver:   d.deliver,

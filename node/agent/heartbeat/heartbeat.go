@@ -62,7 +62,7 @@ type Config struct {
 	Heard        *roster.Voters  // the outcome of the heartbeats to each voter
 	Roster       *roster.View    // the host list that the voters send
 	NextRoot     *rootrecovery.Replacement
-	Program      *upgradestep.Program
+	Program      *upgradestep.Upgrader
 	Inventory    *inventory.Inventory
 	Associations *statemanager.Reconciler
 

@@ -85,7 +85,7 @@ func (r *Responder) Respond(
 	r.cfg.Addresses.NoteSourceAddress(peer)
 
 	trust := store.Trust()
-	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
+	if req.Level < entry.Level6 && trust.Succession != nil {
 		// The root key was replaced, but this host cannot accept a new one yet. It gets the last
 		// trust.json of the first key, and a warning, which replaces the last one in a full list.
 		trust = trust.Legacy()
@@ -167,7 +167,7 @@ func (r *Responder) newExcuses() *quiet.Voter {
 		News:         r.heartbeatNews,
 		Hosts: func() int {
 			store := r.cfg.Member.Store()
-			if store.Features() >= entry.QuietLevel && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
+			if store.Features() >= entry.Level6 && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
 				return store.NodeCount()
 			}
 			return 0 // no host is excused

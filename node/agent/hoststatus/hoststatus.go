@@ -355,6 +355,6 @@ func (sr *Reporter) CheckHealthy(ctx context.Context, voted bool) error {
 
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	_, err := m.Control.Read(ctx, false)
+	_, err := m.StateWriter.Read(ctx, false)
 	return err
 }

@@ -37,7 +37,7 @@ func (s *Server) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) 
 
 func (s *Server) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
 	if m := s.cfg.Voter(); m != nil {
-		return m.Control.Appoint(ctx, req.Request, req.Proof)
+		return m.StateWriter.Appoint(ctx, req.Request, req.Proof)
 	}
 
 	var failures []error

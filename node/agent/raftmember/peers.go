@@ -77,7 +77,7 @@ func (m *Member) AdmitRaft(peer identity.Peer, trust *identity.Trust) bool {
 
 	// The host was added before keys were recorded. The leader makes up for that if the host is
 	// eligible. If it votes, it is on its way out, but the quorum may need it until then.
-	return server.Voter || m.Store().Features() < entry.TrustLevel
+	return server.Voter || m.Store().Features() < entry.Level8
 }
 
 // configuredServer returns a host's entry in the Raft configuration, unless the host has been removed

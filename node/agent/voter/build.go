@@ -24,11 +24,11 @@ import (
 	"fleet/node/command/engine"
 	"fleet/node/command/outputcopy"
 	"fleet/node/feature/advisories"
+	"fleet/node/feature/downtime"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/feature/notifier"
-	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/s3export"
 	"fleet/node/feature/sessionbroker"
@@ -71,8 +71,8 @@ func (v *Voter) openRaft() (*quorum.Quorum, error) {
 	})
 }
 
-// buildControl builds the components that commit, sign and deliver commands.
-func (v *Voter) buildControl() {
+// buildStateWriter builds the components that commit, sign and deliver commands.
+func (v *Voter) buildStateWriter() {
 	v.trust = votertrust.New(votertrust.Config{
 		Self:      v.cfg.Self,
 		View:      v.cfg.View,
@@ -85,7 +85,7 @@ func (v *Voter) buildControl() {
 		Logger:    v.cfg.Logger,
 	})
 
-	v.Control = statewriter.New(statewriter.Config{
+	v.StateWriter = statewriter.New(statewriter.Config{
 		Self:     v.ID(),
 		Quorum:   v.Member.Raft,
 		FSM:      v.Member.FSM,
@@ -127,19 +127,19 @@ func (v *Voter) buildControl() {
 	})
 
 	v.Delivery = delivery.New(delivery.Config{
-		Self:     v.cfg.Self,
-		View:     v.cfg.View,
-		Member:   v.Member,
-		Ring:     v.cfg.Ring,
-		Seen:     v.cfg.Seen,
-		Orders:   v.cfg.Orders,
-		Version:  v.cfg.Version,
-		Direct:   v.cfg.Direct,
-		NoRelays: v.cfg.NoRelays,
-		Control:  v.Control,
-		Signer:   v.Signer,
-		Copies:   v.copies,
-		Reach:    v.reach,
+		Self:        v.cfg.Self,
+		View:        v.cfg.View,
+		Member:      v.Member,
+		Ring:        v.cfg.Ring,
+		Seen:        v.cfg.Seen,
+		Orders:      v.cfg.Orders,
+		Version:     v.cfg.Version,
+		Direct:      v.cfg.Direct,
+		NoRelays:    v.cfg.NoRelays,
+		StateWriter: v.StateWriter,
+		Signer:      v.Signer,
+		Copies:      v.copies,
+		Reach:       v.reach,
 		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
 			return v.patchGate.Apart(v.cfg.Life.Context(), c)
 		},
@@ -157,7 +157,7 @@ func (v *Voter) buildFeatures() {
 		Trail:   v.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
-			return v.Control.WriteState(ctx, false, entry.MaxLevel, to)
+			return v.StateWriter.WriteState(ctx, false, entry.MaxLevel, to)
 		},
 		Key: func() (identity.PrivateKey, bool) {
 			return v.Member.Key, v.Trust().IsVoter(v.ID(), v.Member.Key.Public())
@@ -191,32 +191,32 @@ func (v *Voter) buildFeatures() {
 		},
 	})
 
-	v.facts = inventorydb.New(v)
-	v.patchGate = patchgate.New(v)
+	v.inventoryDB = inventorydb.New(v)
+	v.patchGate = downtime.New(v)
 	v.stores = filestore.NewRegistry(v, 2*v.cfg.View.HeartbeatInterval())
 	v.advisories = advisories.New(v, v.cfg.Files)
-	v.cfg.Disk.Budget.Part("inventories", v.facts.Used)
+	v.cfg.Disk.Budget.Part("inventories", v.inventoryDB.Used)
 }
 
 // buildServers builds the API server and the RPC handlers.
 func (v *Voter) buildServers() {
-	signOn := &ssologin.Service{Host: v, OpenSecret: v.keyring.Open, Commit: v.Control.Login}
+	signOn := &ssologin.Service{Host: v, OpenSecret: v.keyring.Open, Commit: v.StateWriter.Login}
 	v.API = api.NewServer(api.Config{
-		OpenSecret: v.keyring.Open,
-		Reach:      v.sessionRoutes.Reach,
-		Recording:  v.recordings.Read,
-		Sessions:   v.recordings.List,
-		Address:    v.cfg.Addresses.Address,
-		Control:    v.Control,
-		Self:       v.ID(),
-		Version:    v.cfg.Version,
-		Binary:     v.cfg.Program.Digest,
-		Warnings:   v.FleetWarnings,
-		Backups:    v.Backups.VoterStatuses,
-		Facts:      v.facts,
-		Files:      v.cfg.Files,
-		Stores:     v.stores,
-		Advisories: v.advisories,
+		OpenSecret:  v.keyring.Open,
+		Reach:       v.sessionRoutes.Reach,
+		Recording:   v.recordings.Read,
+		Sessions:    v.recordings.List,
+		Address:     v.cfg.Addresses.Address,
+		StateWriter: v.StateWriter,
+		Self:        v.ID(),
+		Version:     v.cfg.Version,
+		Binary:      v.cfg.Program.Digest,
+		Warnings:    v.FleetWarnings,
+		Backups:     v.Backups.VoterStatuses,
+		InventoryDB: v.inventoryDB,
+		Files:       v.cfg.Files,
+		Stores:      v.stores,
+		Advisories:  v.advisories,
 
 		Absence:        v.Checks.Absence,
 		LeaderWarnings: v.leaderWarnings,
@@ -238,7 +238,7 @@ func (v *Voter) buildServers() {
 		CheckAudit: v.checkAudit,
 		TestSink:   v.notifier.Test,
 		SignOn:     signOn,
-		Appoint:    v.Control.Appoint,
+		Appoint:    v.StateWriter.Appoint,
 		RPC:        v.Member.RPC,
 		AskFrom:    v.cfg.AskFrom,
 		Lost:       v.LostAfter(),

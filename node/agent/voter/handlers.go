@@ -41,7 +41,7 @@ func (v *Voter) handleLeave(ctx context.Context, peer identity.Peer, req *rpc.Le
 		return nil, fleet.Errorf(fleet.Denied, "%s cannot act on behalf of %s", peer.Node, l.Node)
 	}
 
-	r, err := v.Control.Leave(ctx, req.Farewell)
+	r, err := v.StateWriter.Leave(ctx, req.Farewell)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (v *Voter) handleLeave(ctx context.Context, peer identity.Peer, req *rpc.Le
 }
 
 func (v *Voter) changeAddress(ctx context.Context, req *rpc.ChangeAddressRequest) (*rpc.ChangeAddressResponse, error) {
-	row, err := v.Control.ChangeAddress(ctx, req.Change)
+	row, err := v.StateWriter.ChangeAddress(ctx, req.Change)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (v *Voter) registerRPC(s *rpc.Server) {
 	rpc.MethodAppoint.Handle(s, v.appoint)
 
 	// Called by other quorum members.
-	rpc.MethodForward.Handle(s, v.Control.Forwarded)
+	rpc.MethodForward.Handle(s, v.StateWriter.Forwarded)
 	rpc.MethodForwardReport.Handle(s, rpc.IgnorePeer(v.handleForwardReport))
 	rpc.MethodCoSign.Handle(s, rpc.IgnorePeer(v.Signer.Answer))
 	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(v.handleReadIndex))
@@ -126,7 +126,7 @@ func (v *Voter) handleTakeOver(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, e
 }
 
 func (v *Voter) handlePresence(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
-	if v.Store().Features() < entry.QuietLevel {
+	if v.Store().Features() < entry.Level6 {
 		return v.presence().Ungrouped(), nil // the caller may run a release that reads only this form
 	}
 	return v.presence(), nil
@@ -134,7 +134,7 @@ func (v *Voter) handlePresence(context.Context, *rpc.Empty) (*rpc.PresenceRespon
 
 // appoint adds an operator with the root key.
 func (v *Voter) appoint(ctx context.Context, peer identity.Peer, req *rpc.AppointRequest) (*rpc.AppointResponse, error) {
-	result, err := v.Control.Appoint(ctx, req.Request, req.Proof)
+	result, err := v.StateWriter.Appoint(ctx, req.Request, req.Proof)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.Unauthenticated {
 		v.Notes().Add(fleet.Activity{
 			Kind:    fleet.AuditDenial,
@@ -167,7 +167,7 @@ func (v *Voter) Rejoin(ctx context.Context, request []byte) (*fleet.Node, error)
 		return nil, err
 	}
 
-	store, err := v.Control.Read(ctx, false)
+	store, err := v.StateWriter.Read(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -186,11 +186,11 @@ func (v *Voter) Rejoin(ctx context.Context, request []byte) (*fleet.Node, error)
 
 // Enrol commits a join request.
 func (v *Voter) Enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
-	node, err := v.Control.Enrol(ctx, request)
+	node, err := v.StateWriter.Enrol(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	// Wait for the local state to catch up, because the certificate is issued from it.
-	_, err = v.Control.Read(ctx, false)
+	_, err = v.StateWriter.Read(ctx, false)
 	return node, err
 }

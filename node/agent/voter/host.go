@@ -40,32 +40,32 @@ func (v *Voter) Read(ctx context.Context) (*state.Store, error) {
 	if !v.Checks.Confirmed() {
 		return nil, crosscheck.ErrUnconfirmed
 	}
-	return v.Control.Read(ctx, false)
+	return v.StateWriter.Read(ctx, false)
 }
 
 // Propose appends an entry to the log on the leader, and returns the result of Apply.
 func (v *Voter) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
-	return v.Control.Propose(ctx, body)
+	return v.StateWriter.Propose(ctx, body)
 }
 
 // Presence returns the voters' combined heartbeat state for all hosts.
 func (v *Voter) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
-	return v.Control.Presence(ctx)
+	return v.StateWriter.Presence(ctx)
 }
 
 // Eligible lists the hosts that store the log and do not vote.
 func (v *Voter) Eligible(ctx context.Context) ([]fleet.NodeID, error) {
-	return v.Control.Eligible(ctx)
+	return v.StateWriter.Eligible(ctx)
 }
 
 // Detail returns the steps and outputs of a finished invocation.
 func (v *Voter) Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error) {
-	return v.Control.Detail(ctx, c, row)
+	return v.StateWriter.Detail(ctx, c, row)
 }
 
 // Blob returns an output produced by a host.
 func (v *Voter) Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
-	return v.Control.Blob(ctx, host, d)
+	return v.StateWriter.Blob(ctx, host, d)
 }
 
 // Trail returns this voter's copy of the audit trail.
@@ -85,11 +85,11 @@ func (v *Voter) Histories() *blob.Store { return v.histories }
 
 // FetchHistory fetches a command's archived invocations from another quorum member.
 func (v *Voter) FetchHistory(ctx context.Context, c *fleet.Command) error {
-	return v.Control.FetchHistory(ctx, c)
+	return v.StateWriter.FetchHistory(ctx, c)
 }
 
 // ForgetHistory clears the cache of archived invocations.
-func (v *Voter) ForgetHistory() { v.Control.ForgetHistory() }
+func (v *Voter) ForgetHistory() { v.StateWriter.ForgetHistory() }
 
 // QuorumKey returns the key that this voter signs with. It is zero, and signs nothing, while the
 // voter's state is unconfirmed.
@@ -135,7 +135,7 @@ func (v *Voter) DrainState(ctx context.Context, id fleet.NodeID) (*rpc.DrainStat
 
 // PatchHarm reads from a host's inventory whether patching left it drained or left services stopped.
 func (v *Voter) PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error) {
-	return v.facts.PatchHarm(ctx, id)
+	return v.inventoryDB.PatchHarm(ctx, id)
 }
 
 // SetConditions commits the notes that change a condition.
@@ -154,7 +154,7 @@ func (v *Voter) Ahead() time.Duration { return v.Member.Ahead() }
 
 // History returns the archived rows of a finished command. They must not be changed.
 func (v *Voter) History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error) {
-	return v.Control.History(ctx, c)
+	return v.StateWriter.History(ctx, c)
 }
 
 // Sessions returns one page of the session summaries of all voters.

@@ -27,7 +27,7 @@ import (
 // quorumParts returns the parts that run while this host is a quorum member. It also sets
 // v.puller, v.assigner, v.scheduler and v.Responder, so it must run before registerRPC.
 func (v *Voter) quorumParts() []part.Named {
-	var index inventory.Index = v.facts
+	var index inventory.Index = v.inventoryDB
 	if v.cfg.Index != nil {
 		index = v.cfg.Index
 	}
@@ -54,7 +54,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "quiet hosts", Part: v.Responder.Excuses},
 		{Name: "session routes", Part: v.sessionRoutes},
 		{Name: "session recordings", Part: v.recordings},
-		{Name: "facts", Part: v.facts},
+		{Name: "facts", Part: v.inventoryDB},
 		{Name: "host inventories", Part: v.puller},
 		{Name: "patch gate", Part: v.patchGate},
 		{Name: "stores", Part: v.stores},
@@ -86,13 +86,13 @@ func (v *Voter) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers) {
 		return t.Observe(ctx, store, key)
 	})
 	s.Versions = v.referenceVersions
-	s.Platform = v.facts.Platform
+	s.Platform = v.inventoryDB.Platform
 	s.PatchStates = v.patchStates
 
 	t = triggers.New(v, triggers.Config{
 		Visible:  scope.TriggerEvents,
 		Findings: v.newMonitor().Findings,
-		Reports:  v.facts.Watch,
+		Reports:  v.inventoryDB.Watch,
 		Starter:  s.Starter,
 		Note:     v.Notes().Add,
 	})
@@ -106,7 +106,7 @@ func (v *Voter) findingParts() []part.Named {
 func (v *Voter) newMonitor() *compliance.Monitor {
 	return &compliance.Monitor{
 		API:     v.API.ComplianceReader(),
-		Reports: v.facts,
+		Reports: v.inventoryDB,
 		Store:   func() compliance.Store { return v.Store() },
 		View:    func() compliance.View { return v.Store().Snapshot().View },
 		Commit:  v.Notes().SetConditions,

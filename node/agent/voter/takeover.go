@@ -23,7 +23,7 @@ func (v *Voter) TakeOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
 	defer cancel()
 
-	up := v.Control.Reachability(ctx, v.OtherVoters())
+	up := v.StateWriter.Reachability(ctx, v.OtherVoters())
 	sources := slices.DeleteFunc(slices.Clone(v.OtherVoters()), func(id fleet.NodeID) bool {
 		return !up[id] && id != v.Member.Raft.Leader()
 	})
@@ -34,7 +34,7 @@ func (v *Voter) TakeOver(ctx context.Context) error {
 // unless this host then has all that the given voters can read.
 func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
 	const stale = false
-	store, err := v.Control.Read(ctx, stale)
+	store, err := v.StateWriter.Read(ctx, stale)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (v *Voter) copyArchive(ctx context.Context, store *state.Store, c *fleet.Co
 			return nil
 		}
 
-		err := v.Control.CopyHistory(ctx, c, id)
+		err := v.StateWriter.CopyHistory(ctx, c, id)
 		if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS) {
 			return v.unwritableError(err)
 		}

@@ -45,12 +45,12 @@ import (
 	"fleet/node/command/outputcopy"
 	"fleet/node/command/receiver"
 	"fleet/node/feature/advisories"
+	"fleet/node/feature/downtime"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/feature/keyring"
 	"fleet/node/feature/notifier"
-	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/sessionbroker"
 	"fleet/node/feature/statemanager"
@@ -88,7 +88,7 @@ type Config struct {
 	NextRoot  *rootrecovery.Replacement
 	Orders    *receiver.Orders
 	Files     *filestore.Store
-	Program   *upgradestep.Program
+	Program   *upgradestep.Upgrader
 	HostParts []part.Named
 	Rebooting func() bool
 
@@ -113,16 +113,16 @@ type Config struct {
 type Voter struct {
 	cfg Config
 
-	Member    *raftmember.Member
-	Control   *statewriter.Control
-	Signer    *cosign.Signer
-	Delivery  *delivery.Delivery
-	Responder *heartbeatreply.Responder
-	API       *api.Server
-	Handlers  *rpc.Server // RPC handlers of the voter and its parts
-	trust     *votertrust.Propagator
-	histories *blob.Store // archived invocations of finished commands
-	genesis   []byte      // nil unless the fleet is being initialized
+	Member      *raftmember.Member
+	StateWriter *statewriter.Writer
+	Signer      *cosign.Signer
+	Delivery    *delivery.Delivery
+	Responder   *heartbeatreply.Responder
+	API         *api.Server
+	Handlers    *rpc.Server // RPC handlers of the voter and its parts
+	trust       *votertrust.Propagator
+	histories   *blob.Store // archived invocations of finished commands
+	genesis     []byte      // nil unless the fleet is being initialized
 
 	// All parts, and then those that other services refer to.
 	Parts         []part.Named
@@ -132,9 +132,9 @@ type Voter struct {
 	copies        *outputcopy.Replicator
 	gossipKeys    *gossipkeys.Rotation
 	reach         *inboundprobe.Prober
-	patchGate     *patchgate.Gate
+	patchGate     *downtime.Gate
 	stores        *filestore.Registry
-	facts         *inventorydb.Facts
+	inventoryDB   *inventorydb.DB
 	advisories    *advisories.Library
 	puller        *inventory.Puller
 	assigner      *statemanager.Assigner
@@ -202,7 +202,7 @@ func Open(cfg Config, fresh bool) (*Voter, error) {
 	}
 	cfg.Disk.Budget.Part("history", v.histories.Used)
 
-	v.buildControl()
+	v.buildStateWriter()
 	v.buildFeatures()
 	v.buildServers()
 	return v, nil
@@ -273,11 +273,11 @@ func (v *Voter) lead(ctx context.Context) error {
 	}
 
 	v.cfg.Beats.Kick()
-	wg.Go(func() { v.Control.Reconcile(ctx) })
+	wg.Go(func() { v.StateWriter.Reconcile(ctx) })
 	wg.Go(func() { v.trust.PushTrust(ctx) })
 	wg.Go(func() { v.trust.ProbeOfflineVoters(ctx) })
 	wg.Go(func() { v.trust.ProbeOfflineHosts(ctx) })
-	wg.Go(func() { v.Control.RaiseFeatures(ctx) })
+	wg.Go(func() { v.StateWriter.RaiseFeatures(ctx) })
 	for _, p := range slices.Concat(v.cfg.HostParts, v.Parts) {
 		if p, ok := p.Part.(part.Leader); ok {
 			wg.Go(func() { p.Lead(ctx) })
@@ -294,7 +294,7 @@ func (v *Voter) ensureFleetExists(ctx context.Context) error {
 				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
 		}
 		// The proposal can fail to commit, or the state machine can reject the committed entry.
-		applied, proposeErr := v.Control.Propose(ctx, &entry.Genesis{Payload: v.genesis})
+		applied, proposeErr := v.StateWriter.Propose(ctx, &entry.Genesis{Payload: v.genesis})
 		if err := errors.Join(proposeErr, applied.Err); err != nil {
 			return fmt.Errorf("create the fleet: %w", err)
 		}

@@ -45,7 +45,7 @@ func (v *Voter) outage() *fleet.Warning {
 // refused to sign for it as leader. An unreachable voter has its own warning and does not
 // count as a refusal.
 func (v *Voter) FleetWarnings() []fleet.Warning {
-	ws := append(v.Control.SizeWarnings(), v.cfg.NextRoot.Warnings()...)
+	ws := append(v.StateWriter.SizeWarnings(), v.cfg.NextRoot.Warnings()...)
 	if v.Store().PausedSince() != 0 {
 		ws = append(ws, warning.AutomationPaused.With())
 	}

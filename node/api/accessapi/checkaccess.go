@@ -217,7 +217,7 @@ func (h *Handlers) hostToCheck(ctx context.Context, sc *scope.Scope, name, opera
 
 		// An eligible host stores the Raft log but does not vote. For commands and sessions, the
 		// leader applies the same rules to it as to a voter.
-		eligible, err := h.Control.Eligible(ctx)
+		eligible, err := h.StateWriter.Eligible(ctx)
 		host.Voter = host.Voter || slices.Contains(eligible, nodes[0].ID)
 		return host, err
 	}

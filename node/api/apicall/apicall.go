@@ -15,7 +15,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -76,8 +76,8 @@ func InProcess(voter *Voter, sc *scope.Scope, body []byte) *Call {
 
 // Voter is what calls need from the voter that serves them.
 type Voter struct {
-	Control StateReader
-	Notes   Notes // nil discards them
+	StateWriter StateReader
+	Notes       Notes // nil discards them
 
 	// Principal returns a caller with their permissions in a state. It fails if they are revoked or have expired.
 	Principal func(*state.Store, Caller) (*fleet.Operator, error)
@@ -106,7 +106,7 @@ func (c *Call) Authorize(ctx context.Context) error {
 }
 
 func (c *Call) authorize(ctx context.Context) error {
-	store, err := c.voter.Control.Read(ctx, true)
+	store, err := c.voter.StateWriter.Read(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (c *Call) ScopeIn(store *state.Store) (*scope.Scope, error) {
 
 // ReadScope sets c.Scope to a snapshot with the consistency that the caller asked for.
 func (c *Call) ReadScope(ctx context.Context) error {
-	store, err := c.voter.Control.Read(ctx, c.Stale)
+	store, err := c.voter.StateWriter.Read(ctx, c.Stale)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (c *Call) ClientLevel() (uint32, error) {
 	if err != nil {
 		return 0, fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
 	}
-	return max(uint32(level), raftfsm.EnvelopeLevel), nil
+	return max(uint32(level), entry.Level4), nil
 }
 
 // DeclaredLevel returns the newest feature level that the caller can read, if it sent one.

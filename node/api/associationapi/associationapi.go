@@ -12,19 +12,19 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control   Control
-	Facts     *inventorydb.Facts // may be nil
-	Catalog   func(ctx context.Context) (*engine.Catalog, error)
-	Runs      func(ctx context.Context, node fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error)
-	FleetTime func() time.Time
-	Cluster   *clusterview.Source
+	StateWriter StateWriter
+	InventoryDB *inventorydb.DB // may be nil
+	Catalog     func(ctx context.Context) (*engine.Catalog, error)
+	Runs        func(ctx context.Context, node fleet.NodeID, req *rpc.RunsRequest) (*rpc.RunsResponse, error)
+	FleetTime   func() time.Time
+	Cluster     *clusterview.Source
 
 	// HostsPage limits the bytes on a page of DescribeAssociationHosts.
 	HostsPage int

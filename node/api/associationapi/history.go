@@ -42,7 +42,7 @@ func (h *Handlers) DescribeAssociationHistory(ctx context.Context, c *apicall.Ca
 	}
 
 	past := newHistory(store.Fleet().ID, d.Name, contentsByVersion(store.View, d), h.FleetTime())
-	past.failures, err = h.Facts.AssociationFailures(ctx, d.Name)
+	past.failures, err = h.InventoryDB.AssociationFailures(ctx, d.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ import (
 func (e *evidence) reports(ctx context.Context, name string) (map[fleet.NodeID]inventorydb.AssociationReport, error) {
 	active := e.active[name]
 	if active == nil || active.Association.Runbook == "" {
-		return e.facts.AssociationReports(ctx, name)
+		return e.inventoryDB.AssociationReports(ctx, name)
 	}
 
 	reports := map[fleet.NodeID]inventorydb.AssociationReport{}

@@ -28,9 +28,9 @@ import (
 
 // evidence holds the host data from which one request computes association statuses.
 type evidence struct {
-	scope     *scope.Scope
-	facts     *inventorydb.Facts
-	fleetTime func() time.Time
+	scope       *scope.Scope
+	inventoryDB *inventorydb.DB
+	fleetTime   func() time.Time
 
 	nodes    []*fleet.Node // the hosts to assess, sorted by ID
 	liveness *clusterview.View
@@ -40,21 +40,21 @@ type evidence struct {
 }
 
 func (h *Handlers) loadEvidence(ctx context.Context, sc *scope.Scope, nodes []*fleet.Node) (_ *evidence, err error) {
-	if h.Facts == nil {
+	if h.InventoryDB == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 
 	e := &evidence{
-		scope:     sc,
-		facts:     h.Facts,
-		fleetTime: h.FleetTime,
-		nodes:     nodes,
-		active:    map[string]*engine.Active{},
+		scope:       sc,
+		inventoryDB: h.InventoryDB,
+		fleetTime:   h.FleetTime,
+		nodes:       nodes,
+		active:      map[string]*engine.Active{},
 	}
 	if e.liveness, err = h.Cluster.Fetch(ctx); err != nil {
 		return nil, err
 	}
-	if e.eligible, err = h.Control.Eligible(ctx); err != nil {
+	if e.eligible, err = h.StateWriter.Eligible(ctx); err != nil {
 		return nil, err
 	}
 
@@ -66,7 +66,7 @@ func (h *Handlers) loadEvidence(ctx context.Context, sc *scope.Scope, nodes []*f
 		e.active[a.Name] = a
 	}
 
-	e.gaps, err = h.Facts.AssociationGaps(ctx)
+	e.gaps, err = h.InventoryDB.AssociationGaps(ctx)
 	return e, err
 }
 

@@ -27,10 +27,10 @@ func markStranded(host *fleet.AssociationHost, r inventorydb.AssociationReport) 
 
 // DrainedHosts returns the hosts that the caller may read, and that an association has left drained.
 func (h *Handlers) DrainedHosts(ctx context.Context, sc *scope.Scope, association string) (drained []*fleet.Node, _ error) {
-	if h.Facts == nil {
+	if h.InventoryDB == nil {
 		return nil, nil // this voter stores no inventory
 	}
-	reports, err := h.Facts.AssociationReports(ctx, association)
+	reports, err := h.InventoryDB.AssociationReports(ctx, association)
 	if err != nil {
 		return nil, err
 	}

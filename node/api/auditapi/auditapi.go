@@ -15,12 +15,12 @@ import (
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control    apicall.StateReader
-	Self       fleet.NodeID
-	Trail      *audit.Store  // may be nil
-	Notes      apicall.Notes // may be nil
-	CheckAudit func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
-	Cluster    *clusterview.Source
-	Heartbeat  time.Duration
-	Logger     *slog.Logger
+	StateWriter apicall.StateReader
+	Self        fleet.NodeID
+	Trail       *audit.Store  // may be nil
+	Notes       apicall.Notes // may be nil
+	CheckAudit  func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
+	Cluster     *clusterview.Source
+	Heartbeat   time.Duration
+	Logger      *slog.Logger
 }

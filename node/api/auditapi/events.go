@@ -30,10 +30,10 @@ const noPosition = 0
 
 // eventStream is one response to ListEvents.
 type eventStream struct {
-	call      *apicall.Call
-	control   apicall.StateReader
-	trail     *audit.Store
-	heartbeat time.Duration
+	call        *apicall.Call
+	stateWriter apicall.StateReader
+	trail       *audit.Store
+	heartbeat   time.Duration
 
 	filter       *notification.Filter // nil matches everything except audit records
 	hosts        map[fleet.NodeID]bool
@@ -54,7 +54,7 @@ func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.L
 	if err := s.refresh(ctx, c.Stale); err != nil {
 		return err
 	}
-	if h.Trail == nil || c.Scope.Store.Features() < entry.AuditLevel {
+	if h.Trail == nil || c.Scope.Store.Features() < entry.Level5 {
 		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
 	}
 
@@ -85,14 +85,14 @@ func (h *Handlers) newEventStream(c *apicall.Call, req *fleet.ListEventsRequest)
 	}
 
 	s := &eventStream{
-		call:      c,
-		control:   h.Control,
-		trail:     h.Trail,
-		heartbeat: h.Heartbeat,
-		next:      req.Next,
-		hosts:     map[fleet.NodeID]bool{},
-		since:     lineTime(req.Since),
-		until:     lineTime(req.Until),
+		call:        c,
+		stateWriter: h.StateWriter,
+		trail:       h.Trail,
+		heartbeat:   h.Heartbeat,
+		next:        req.Next,
+		hosts:       map[fleet.NodeID]bool{},
+		since:       lineTime(req.Since),
+		until:       lineTime(req.Until),
 	}
 	if len(req.On) > 0 || req.Pattern != "" {
 		filter, err := notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern})
@@ -121,7 +121,7 @@ func lineTime(t fleet.Instant) string {
 func (s *eventStream) refresh(ctx context.Context, stale bool) error {
 	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime)
 	defer cancel()
-	store, err := s.control.Read(ctx, stale)
+	store, err := s.stateWriter.Read(ctx, stale)
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func pastPart(p fleet.AuditPeriod, now time.Time) (fleet.AuditPeriod, error) {
 // standbyNotes names the reviewed hosts that are eligible to become voters. Roles treat those as voters,
 // but a host's own configuration makes it eligible, so that has no history.
 func (h *Handlers) standbyNotes(ctx context.Context, store *state.Store, reviewed map[fleet.NodeID]bool) ([]string, error) {
-	eligible, err := h.Cluster.Control.Eligible(ctx)
+	eligible, err := h.Cluster.StateWriter.Eligible(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, req *fleet
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/octet-stream")
-	return h.Control.WriteState(ctx, c.Stale, level, c.StreamWriter())
+	return h.StateWriter.WriteState(ctx, c.Stale, level, c.StreamWriter())
 }
 
 // DescribeBackupSchedules lists the schedules, with each one's next run and its status on each voter.

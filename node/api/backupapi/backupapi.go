@@ -12,19 +12,19 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
 }
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control Control
-	Files   *filestore.Store
-	RPC     *rpc.Client
-	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
-	Catalog func(ctx context.Context) (*engine.Catalog, error)
-	Now     func() time.Time
+	StateWriter StateWriter
+	Files       *filestore.Store
+	RPC         *rpc.Client
+	Backups     func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
+	Catalog     func(ctx context.Context) (*engine.Catalog, error)
+	Now         func() time.Time
 
 	// BackupSlots is the semaphore for backups in progress.
 	BackupSlots chan struct{}

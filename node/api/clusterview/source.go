@@ -11,8 +11,8 @@ import (
 	"fleet/node/peer/presence"
 )
 
-// Control is the part of package statewriter that a Source uses.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that a Source uses.
+type StateWriter interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	Quorum(ctx context.Context) (statewriter.QuorumView, error)
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
@@ -20,10 +20,10 @@ type Control interface {
 
 // A Source fetches views. All requests to a voter share one.
 type Source struct {
-	Control   Control
-	Lost      time.Duration // how long after its last heartbeat a host counts as lost
-	Now       func() time.Time
-	FleetTime func() time.Time
+	StateWriter StateWriter
+	Lost        time.Duration // how long after its last heartbeat a host counts as lost
+	Now         func() time.Time
+	FleetTime   func() time.Time
 
 	cache cache
 }
@@ -34,8 +34,8 @@ func (s *Source) Fetch(ctx context.Context) (*View, error) {
 	view := &View{Now: s.Now(), lost: s.Lost}
 	var err error
 	var wg sync.WaitGroup
-	wg.Go(func() { view.Seen = s.Control.Presence(ctx) })
-	wg.Go(func() { view.Quorum, err = s.Control.Quorum(ctx) })
+	wg.Go(func() { view.Seen = s.StateWriter.Presence(ctx) })
+	wg.Go(func() { view.Quorum, err = s.StateWriter.Quorum(ctx) })
 	wg.Wait()
 	return view, err
 }
@@ -59,6 +59,6 @@ func (s *Source) Recent(ctx context.Context) (*View, error) {
 func (s *Source) SurveyInput(ctx context.Context) (in engine.Input, err error) {
 	in.Time = s.Now().UnixNano()
 	in.Stamp = s.FleetTime().UnixNano()
-	in.Eligible, err = s.Control.Eligible(ctx)
+	in.Eligible, err = s.StateWriter.Eligible(ctx)
 	return in, err
 }

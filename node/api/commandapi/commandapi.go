@@ -13,8 +13,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	Read(ctx context.Context, stale bool) (*state.Store, error)
 	History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error)
 	Detail(ctx context.Context, cmd *fleet.Command, inv *fleet.Invocation) (*runcmd.Detail, error)
@@ -24,8 +24,8 @@ type Control interface {
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control   Control
-	Prefetch  func(ctx context.Context, details []fleet.Digest) // may be nil
-	Heartbeat time.Duration
-	Logger    *slog.Logger
+	StateWriter StateWriter
+	Prefetch    func(ctx context.Context, details []fleet.Digest) // may be nil
+	Heartbeat   time.Duration
+	Logger      *slog.Logger
 }

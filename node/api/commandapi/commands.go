@@ -198,7 +198,7 @@ func (h *Handlers) rows(ctx context.Context, store *state.Store, p *scope.Portio
 	if p.Command.History == nil {
 		return p.VisibleRows(store.Invocations(p.Command.ID)), nil
 	}
-	archived, err := h.Control.History(ctx, p.Command)
+	archived, err := h.StateWriter.History(ctx, p.Command)
 	if err != nil {
 		return nil, err
 	}

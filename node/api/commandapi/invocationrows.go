@@ -37,7 +37,7 @@ func (h *Handlers) invocation(ctx context.Context, store *state.Store, cmd *flee
 	if cmd.History == nil {
 		return store.Invocation(cmd.ID, index), nil
 	}
-	rows, err := h.Control.History(ctx, cmd)
+	rows, err := h.StateWriter.History(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (h *Handlers) fetchDetails(ctx context.Context, rows []row) []fetched {
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			all[i].detail, all[i].err = h.Control.Detail(ctx, r.cmd, r.inv)
+			all[i].detail, all[i].err = h.StateWriter.Detail(ctx, r.cmd, r.inv)
 		})
 	}
 	wg.Wait()
@@ -85,7 +85,7 @@ func (h *Handlers) GetCommandInvocation(ctx context.Context, c *apicall.Call, st
 	result := ssmview.InvocationResult(r.cmd, r.inv)
 	result.PluginName = req.PluginName
 
-	detail, err := h.Control.Detail(ctx, r.cmd, r.inv)
+	detail, err := h.StateWriter.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		return nil, err
 	}

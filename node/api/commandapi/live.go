@@ -254,7 +254,7 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 
 // readOutput asks a host for one piece of a running command's output, starting at a position.
 func (l *live) readOutput(ctx context.Context, r row, at fleet.OutputPlace) (*rpc.ReadOutputResponse, error) {
-	return l.w.handlers.Control.ReadOutput(ctx, r.node(), &rpc.ReadOutputRequest{
+	return l.w.handlers.StateWriter.ReadOutput(ctx, r.node(), &rpc.ReadOutputRequest{
 		Command: r.cmd.ID,
 		Attempt: r.cmd.Attempt,
 		Limit:   uint32(pieceSize(r)),

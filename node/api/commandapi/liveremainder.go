@@ -28,7 +28,7 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 		return nil
 	}
 
-	detail, err := l.w.handlers.Control.Detail(ctx, r.cmd, r.inv)
+	detail, err := l.w.handlers.StateWriter.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		e.OutputError = outputError(err) // the client still gets the host's result
 	}

@@ -46,7 +46,7 @@ func (h *Handlers) open(ctx context.Context, host fleet.NodeID, s *runcmd.Stream
 	if s.Blob.IsZero() {
 		return io.NopCloser(strings.NewReader(string(s.Inline))), nil
 	}
-	return h.Control.Blob(ctx, host, s.Blob)
+	return h.StateWriter.Blob(ctx, host, s.Blob)
 }
 
 // readStreamHead reads at most limit bytes of a stream.
@@ -141,7 +141,7 @@ func (h *Handlers) GetCommandOutput(ctx context.Context, c *apicall.Call, req *f
 		return err
 	}
 
-	detail, err := h.Control.Detail(ctx, r.cmd, r.inv)
+	detail, err := h.StateWriter.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		return err
 	}

@@ -88,7 +88,7 @@ func (h *Handlers) consistentRead(ctx context.Context) (*state.Store, error) {
 	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime)
 	defer cancel()
 	const stale = false
-	return h.Control.Read(ctx, stale)
+	return h.StateWriter.Read(ctx, stale)
 }
 
 // watcher is one response to WatchCommand.

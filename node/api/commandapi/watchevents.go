@@ -92,7 +92,7 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 // addOutput adds the start of an invocation's stdout and stderr to e. A failed read affects only
 // this host, so it is reported in the event and does not end the stream.
 func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row) {
-	detail, err := w.handlers.Control.Detail(ctx, r.cmd, r.inv)
+	detail, err := w.handlers.StateWriter.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
 		e.OutputError = outputError(err)
 		return

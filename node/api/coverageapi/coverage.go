@@ -31,7 +31,7 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 	}
 
 	// Presence asks the other voters, so fetch it only if some work needs it.
-	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return h.Control.Presence(ctx) })
+	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return h.StateWriter.Presence(ctx) })
 	agentTooOld := func(id fleet.NodeID) bool {
 		host := seen()[id]
 		hasReported := !host.LastSeen.IsZero()
@@ -80,7 +80,7 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state.Store,
 	req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
 	// Without req.Check, a rejected change is not an error: the result covers the changes before it.
-	before, after, rejection := h.Control.Preview(ctx, c.Caller.Operator, c.Caller.Key, req.Changes)
+	before, after, rejection := h.StateWriter.Preview(ctx, c.Caller.Operator, c.Caller.Key, req.Changes)
 	if rejection != nil && (req.Check || ctx.Err() != nil) {
 		return nil, rejection
 	}

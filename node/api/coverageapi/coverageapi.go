@@ -12,8 +12,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
 		changes []fleet.ProposedChange) (before, after *state.Store, _ error)
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
@@ -21,9 +21,9 @@ type Control interface {
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control   Control
-	Now       func() time.Time // for silences
-	FleetTime func() time.Time // for permissions
-	Cluster   *clusterview.Source
-	Drained   func(ctx context.Context, sc *scope.Scope, association string) ([]*fleet.Node, error)
+	StateWriter StateWriter
+	Now         func() time.Time // for silences
+	FleetTime   func() time.Time // for permissions
+	Cluster     *clusterview.Source
+	Drained     func(ctx context.Context, sc *scope.Scope, association string) ([]*fleet.Node, error)
 }

@@ -9,15 +9,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control   Control
-	Now       func() time.Time
-	FleetTime func() time.Time
-	Cluster   *clusterview.Source
+	StateWriter StateWriter
+	Now         func() time.Time
+	FleetTime   func() time.Time
+	Cluster     *clusterview.Source
 }

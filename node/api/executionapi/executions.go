@@ -52,7 +52,7 @@ func (h *Handlers) DescribeExecutions(ctx context.Context, c *apicall.Call, stor
 	// Only a pending approval needs the hosts that are eligible as voters, so do not ask otherwise.
 	in := engine.Input{Time: h.Now().UnixNano(), Stamp: h.FleetTime().UnixNano()}
 	if slices.ContainsFunc(page, func(e *state.Execution) bool { return awaitsApproval(store.View, e) }) {
-		if in.Eligible, err = h.Control.Eligible(ctx); err != nil {
+		if in.Eligible, err = h.StateWriter.Eligible(ctx); err != nil {
 			return nil, err
 		}
 	}

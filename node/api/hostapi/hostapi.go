@@ -10,7 +10,7 @@ import (
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Facts     *inventorydb.Facts // may be nil
-	FleetTime func() time.Time
-	Cluster   *clusterview.Source
+	InventoryDB *inventorydb.DB // may be nil
+	FleetTime   func() time.Time
+	Cluster     *clusterview.Source
 }

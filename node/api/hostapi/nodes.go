@@ -118,8 +118,8 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 			// nodeView derived these from the empty view, so they mean nothing.
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
 		}
-		if h.Facts != nil {
-			v.Platform = h.Facts.OtherPlatform(n.ID)
+		if h.InventoryDB != nil {
+			v.Platform = h.InventoryDB.OtherPlatform(n.ID)
 		}
 		if req.Removed {
 			v.Removed = removedView(c.Scope.Removal(n.ID))

@@ -26,7 +26,7 @@ func (h *Handlers) Exposure(ctx context.Context, c *apicall.Call, store *state.S
 	if err != nil {
 		return nil, err
 	}
-	return h.Facts.Exposure(ctx, q, req)
+	return h.InventoryDB.Exposure(ctx, q, req)
 }
 
 // DescribeExposure streams its result, which can exceed the limit of a plain response.

@@ -20,7 +20,7 @@ func (h *Handlers) QueryInventory(ctx context.Context, c *apicall.Call, store *s
 	if err != nil {
 		return nil, err
 	}
-	return h.Facts.Query(ctx, q)
+	return h.InventoryDB.Query(ctx, q)
 }
 
 // buildQuestion adds to a query what the index does not have.
@@ -30,7 +30,7 @@ func (h *Handlers) buildQuestion(ctx context.Context, c *apicall.Call, store *st
 	if err != nil {
 		return none, err
 	}
-	if h.Facts == nil {
+	if h.InventoryDB == nil {
 		return none, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
 	}
 

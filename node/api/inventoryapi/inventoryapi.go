@@ -14,10 +14,10 @@ import (
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Facts      *inventorydb.Facts // may be nil
-	Advisories *advisories.Library
-	Collect    func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
-	Cluster    *clusterview.Source
+	InventoryDB *inventorydb.DB // may be nil
+	Advisories  *advisories.Library
+	Collect     func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
+	Cluster     *clusterview.Source
 
 	// Associations calls each for every visible association and host.
 	Associations func(ctx context.Context, sc *scope.Scope, each func(*inventorydb.AssociationState)) error

@@ -37,7 +37,7 @@ func (h *Handlers) DescribeGossipKey(ctx context.Context, c *apicall.Call, store
 		result.Stage = fleet.GossipKeyRetiring
 	}
 
-	heartbeats := h.Control.Presence(ctx)
+	heartbeats := h.StateWriter.Presence(ctx)
 	for _, n := range store.Nodes() {
 		seen := heartbeats[n.ID]
 		if h.Now().Sub(seen.LastSeen) >= h.Lost {

@@ -21,7 +21,7 @@ func (h *Handlers) DescribeProgram(_ context.Context, c *apicall.Call, req *flee
 	if err != nil {
 		return err
 	}
-	return c.WriteJSON(fleet.DescribeProgramResult{Digest: req.Digest, Here: h.Control.HasProgram(d)})
+	return c.WriteJSON(fleet.DescribeProgramResult{Digest: req.Digest, Here: h.StateWriter.HasProgram(d)})
 }
 
 // PutProgram receives an uploaded binary.
@@ -47,7 +47,7 @@ func (h *Handlers) PutProgram(ctx context.Context, c *apicall.Call) error {
 
 	// Read one extra byte, so that an oversized body is rejected instead of truncated.
 	body := &deadlineReader{r: io.LimitReader(c.Request.Body, size+1), rc: c.Controller}
-	copies, err := h.Control.KeepProgram(ctx, d, size, body)
+	copies, err := h.StateWriter.KeepProgram(ctx, d, size, body)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (h *Handlers) DescribeQuorum(ctx context.Context, c *apicall.Call, store *s
 		}
 	}
 
-	view, err := h.Control.Quorum(ctx)
+	view, err := h.StateWriter.Quorum(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (h *Handlers) GetTrust(ctx context.Context, c *apicall.Call, store *state.S
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has not received the fleet's first log entry yet")
 	}
 
-	eligible, err := h.Control.Eligible(ctx)
+	eligible, err := h.StateWriter.Eligible(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func (h *Handlers) GetTrust(ctx context.Context, c *apicall.Call, store *state.S
 	if err != nil {
 		return nil, err
 	}
-	if level < entry.RecoveryLevel {
+	if level < entry.Level6 {
 		trust = trust.Legacy()
 	}
 	return &fleet.GetTrustResult{Trust: trust.Raw(), RootCertificate: store.Fleet().RootCertificate, Eligible: eligible}, nil
@@ -119,7 +119,7 @@ func (h *Handlers) GetCandidate(ctx context.Context, c *apicall.Call, _ *state.S
 	if err != nil {
 		return nil, err
 	}
-	return h.Control.Candidate(ctx, id, req.NewIssuer)
+	return h.StateWriter.Candidate(ctx, id, req.NewIssuer)
 }
 
 // DescribeRootKey returns the current and former root keys, and asks each voter about a successor.

@@ -12,8 +12,8 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Control is the part of package statewriter that the handlers use.
-type Control interface {
+// StateWriter has the methods of statewriter.Writer that the handlers use.
+type StateWriter interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	HasProgram(d fleet.Digest) bool
 	KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error)
@@ -24,10 +24,10 @@ type Control interface {
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control Control
-	RPC     *rpc.Client
-	Lost    time.Duration
-	Now     func() time.Time
+	StateWriter StateWriter
+	RPC         *rpc.Client
+	Lost        time.Duration
+	Now         func() time.Time
 
 	// AddressOf returns a host's current address.
 	AddressOf func(*fleet.Node) string

@@ -5,6 +5,6 @@ import "fleet/node/api/apicall"
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Control    apicall.StateReader
-	OpenSecret func(name string, sealed []byte) ([]byte, error)
+	StateWriter apicall.StateReader
+	OpenSecret  func(name string, sealed []byte) ([]byte, error)
 }

@@ -40,7 +40,7 @@ func (h *Handlers) awaitSecretKey(ctx context.Context, c *apicall.Call, store *s
 		case <-store.Abandoned(): // a Raft snapshot has replaced the store
 		}
 
-		live, err := h.Control.Read(ctx, c.Stale)
+		live, err := h.StateWriter.Read(ctx, c.Stale)
 		if err != nil {
 			return nil, err
 		}

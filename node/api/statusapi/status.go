@@ -115,7 +115,7 @@ func (h *Handlers) voterRestarting(cluster *clusterview.View) (restarting bool) 
 // lacksBackupWithKeys reports whether the fleet could schedule backups with keys, but has not. A
 // schedule that fails has its own warning.
 func lacksBackupWithKeys(store *state.Store) bool {
-	if store.Features() < entry.BackupKeysLevel {
+	if store.Features() < entry.Level7 {
 		return false
 	}
 	return !slices.ContainsFunc(store.BackupSchedules(), func(s *fleet.BackupSchedule) bool { return s.Keys })

@@ -17,7 +17,7 @@ import (
 // A runbook is running while the only voter, which is below level 8, is about to be replaced. The
 // command names that run.
 func TestWarnOfRunsAtRisk(t *testing.T) {
-	sim.Run(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.TrustLevel - 1}}, func(f *sim.Fleet) {
+	sim.Run(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.Level8 - 1}}, func(f *sim.Fleet) {
 		const book = "schemaVersion: \"0.3\"\nmainSteps: [{name: nap, action: aws:sleep, inputs: {Duration: PT1H}}]"
 		f.Define(fleet.RunbookType, client.Change{DefineItem: fleet.DefineItem{Name: "book"}, Content: []byte(book)})
 		var run fleet.SignalExecutionResult

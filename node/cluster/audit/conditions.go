@@ -16,7 +16,7 @@ import (
 // unchanged fleet writes no log entry.
 func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 	store := n.host.Store().Snapshot()
-	if store.Features() < entry.AuditLevel {
+	if store.Features() < entry.Level5 {
 		return nil
 	}
 

@@ -17,9 +17,9 @@ import (
 )
 
 // Wait returns when the log has the activities that were added before, or ctx is done. A fleet
-// below entry.AuditLevel has no trail yet and cannot commit notes, so Wait then returns at once.
+// below entry.Level5 has no trail yet and cannot commit notes, so Wait then returns at once.
 func (n *Notes) Wait(ctx context.Context) {
-	if n.host.Store().Features() < entry.AuditLevel {
+	if n.host.Store().Features() < entry.Level5 {
 		return
 	}
 
@@ -103,7 +103,7 @@ func firstBatch(notes []entry.Note) []entry.Note {
 
 func (n *Notes) send(ctx context.Context, notes []entry.Note) error {
 	switch leader := n.host.Leader(); {
-	case n.host.Store().Features() < entry.AuditLevel:
+	case n.host.Store().Features() < entry.Level5:
 		return errors.New("the audit trail has not started")
 	case leader == "":
 		return errors.New("there is no leader")

@@ -35,7 +35,7 @@ const (
 	magic    = "FLEETBAK"
 	fleetLen = 32 // characters of a fleet's ID
 
-	// All format versions have the same layout. Version 2 marks a state at entry.RoleLevel or
+	// All format versions have the same layout. Version 2 marks a state at entry.Level5 or
 	// later, so that older releases report the backup as too new instead of corrupt. Version 3
 	// adds auditPart, and version 4 adds stored files.
 	baseVersion  = 1

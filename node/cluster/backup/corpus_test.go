@@ -34,7 +34,7 @@ func TestCorpus(t *testing.T) {
 		testcheck.NoError(t, err)
 		got, err := readPlain(bytes.NewReader(b), extraction{})
 		testcheck.NoError(t, err)
-		if s := got.State(); len(s.Nodes()) != 1 || s.Features() < entry.RoleLevel || !got.SignedByOperator() {
+		if s := got.State(); len(s.Nodes()) != 1 || s.Features() < entry.Level5 || !got.SignedByOperator() {
 			t.Errorf("%s: got %+v with %d hosts at level %d", file, got.Signature, len(s.Nodes()), s.Features())
 		}
 	}

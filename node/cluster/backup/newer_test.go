@@ -70,7 +70,7 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 }
 
 func TestVersionFollowsFeatureLevel(t *testing.T) {
-	for level, want := range map[uint32]byte{entry.RoleLevel - 1: 1, entry.RoleLevel: 2} {
+	for level, want := range map[uint32]byte{entry.Level5 - 1: 1, entry.Level5: 2} {
 		f := newTestFleet(t)
 		body, err := entry.Encode(&entry.Features{Stamp: f.fsm.Store().LastStamp(), Level: level})
 		testcheck.NoError(t, err)

@@ -234,7 +234,7 @@ func TestSchedulerIncompleteBackup(t *testing.T) {
 		k.scheduler.cfg.CopyFile = store.copyFile
 		k.start()
 
-		raise, err := entry.Encode(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+		raise, err := entry.Encode(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		testcheck.NoError(t, err)
 		k.index++
 		testcheck.NoError(t, k.fsm.Apply(&raft.Log{Index: k.index, Data: raise}).(raftfsm.Answer).Err)

@@ -99,7 +99,7 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 		w.header[len(magic)] = version
 	case w.Audit != nil:
 		w.header[len(magic)] = auditVersion
-	case st.fsm.Store().Features() >= entry.RoleLevel:
+	case st.fsm.Store().Features() >= entry.Level5:
 		w.header[len(magic)] = roleVersion
 	}
 

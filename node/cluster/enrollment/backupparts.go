@@ -90,7 +90,7 @@ func KeysToBackUp(parts map[string][]byte, store *state.Store) (map[string][]byt
 	}
 
 	// Below this level, the backup may be restored by a release that requires voterFiles.
-	if store.Features() < entry.BackupKeysLevel {
+	if store.Features() < entry.Level7 {
 		return parts, nil
 	}
 	needed := maps.Clone(parts)

@@ -36,14 +36,14 @@ func TestKeysToBackUp(t *testing.T) {
 	store := f.fsm.Store()
 	parts := must[map[string][]byte](t)(BackupParts(f.dir.Path(), store.Fleet().ID))
 
-	for _, level := range []uint32{entry.BackupKeysLevel - 1, entry.BackupKeysLevel} {
+	for _, level := range []uint32{entry.Level7 - 1, entry.Level7} {
 		txn := store.Write()
 		txn.SetFeatures(level, store.LastStamp())
 		txn.Commit()
 
 		got := must[map[string][]byte](t)(KeysToBackUp(parts, store))
 
-		want := level < entry.BackupKeysLevel
+		want := level < entry.Level7
 		if has := got["host/keys/quorum.key"] != nil; has != want || got["host/keys/agent.key"] == nil {
 			t.Errorf("level %d: got %d parts, with the quorum key: %t; want the agent key, and the quorum key: %t", level, len(got), has, want)
 		}

@@ -67,7 +67,7 @@ func (f *lostFleet) forgeLabel() {
 }
 
 func (f *lostFleet) createLog() {
-	last := &entry.Features{Stamp: time.Now().UnixNano(), Level: entry.RecoveryLevel}
+	last := &entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level6}
 	testcheck.NoError(f.t, quorum.CreateFrom(f.dir.File("quorum"), f.result.Node, f.index, f.fsm.WriteState, raftfsm.New(f.result.Fleet), last, time.Now()))
 }
 

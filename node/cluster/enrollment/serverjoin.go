@@ -152,7 +152,7 @@ func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 
 	// An older release cannot verify a trust.json that a replacement root key signed.
 	a.Trust = issuing.Trust
-	if issuing.RootPin != "" && h.Level < entry.RecoveryLevel {
+	if issuing.RootPin != "" && h.Level < entry.Level6 {
 		a.Trust = issuing.LegacyTrust
 	}
 	return nil

@@ -37,7 +37,7 @@ const (
 // must put next into the log. It calls commit even if they do not sign, and returns the executions that
 // the change therefore ends.
 func (s *Scheduler) HandOver(ctx context.Context, next *identity.Trust, commit func() error) (lost []*state.Execution, _ error) {
-	if s.host.FSM().Store().Features() >= entry.TrustLevel {
+	if s.host.FSM().Store().Features() >= entry.Level8 {
 		signing, cancel := context.WithTimeout(ctx, handOverTime)
 		defer cancel()
 

@@ -15,7 +15,7 @@ import (
 // time, and the rollout is reported as lost.
 func TestHandOverDoesNotBlockTheChange(t *testing.T) {
 	simulate(t, func(t *testing.T, v *voter, s *Scheduler) {
-		v.apply(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+		v.apply(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		v.define(fleet.AssociationType, association)
 		lead(t, s, time.Second)
 		v.client = new(rpctest.Net).Client(t, identity.Peer{Node: self, Role: fleet.RoleQuorum})

@@ -106,7 +106,7 @@ func simulate(t *testing.T, test func(*testing.T, *voter, *Scheduler)) {
 			Operator: fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{key("ada").Public()}, May: []string{"*"}, Created: now.UnixNano()},
 			Node:     fleet.Node{ID: self, Name: "host", Key: key("host").Public(), Address: "10.0.0.1:7790", AddressEpoch: uint32(now.Unix()), Enrolled: now.UnixNano()},
 		})})
-		v.apply(&entry.Features{Stamp: now.UnixNano(), Level: entry.WindowLevel})
+		v.apply(&entry.Features{Stamp: now.UnixNano(), Level: entry.Level5})
 		v.define(fleet.WindowType, hourly)
 		test(t, v, New(v, nil))
 	})

@@ -26,28 +26,28 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) createLease(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseCreateLease(body)
 	if err != nil {
 		return nil, err
 	}
 	grantErr := checkGrantable(req.May)
-	levelErr := c.requireAccessLevel(ctx, body)
+	levelErr := w.requireAccessLevel(ctx, body)
 	if err := cmp.Or(grantErr, levelErr); err != nil {
 		return nil, err
 	}
 
-	l, err := proposeAs[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.newAuthority(body, proof)})
+	l, err := proposeAs[*state.Lease](ctx, w, &entry.CreateLease{Authority: w.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
-	view := LeaseView(c.cfg.FSM.Store().View, l, c.cfg.Now().UnixNano())
-	c.cfg.Logger.Info("lease issued", "lease", l.Name, "key", view.Key, "parent", l.Parent, "may", l.May, "roles", l.Roles)
+	view := LeaseView(w.cfg.FSM.Store().View, l, w.cfg.Now().UnixNano())
+	w.cfg.Logger.Info("lease issued", "lease", l.Name, "key", view.Key, "parent", l.Parent, "may", l.May, "roles", l.Roles)
 	return json.Marshal(fleet.CreateLeaseResult{Lease: view})
 }
 
-func (c *Control) revokeLease(ctx context.Context, body, proof []byte) ([]byte, error) {
-	if _, err := c.propose(ctx, &entry.RevokeLease{Authority: c.newAuthority(body, proof)}); err != nil {
+func (w *Writer) revokeLease(ctx context.Context, body, proof []byte) ([]byte, error) {
+	if _, err := w.propose(ctx, &entry.RevokeLease{Authority: w.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(fleet.RevokeLeaseResult{})
@@ -92,17 +92,17 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	return view
 }
 
-// requireAccessLevel rejects a request or role that uses entry.AccessLevel, a personal account or
+// requireAccessLevel rejects a request or role that has the fields of entry.NamesAccessFields, a personal account or
 // limits on DefinePackage, unless all voters support it.
-func (c *Control) requireAccessLevel(ctx context.Context, body []byte) error {
-	level := c.cfg.FSM.Store().Features()
+func (w *Writer) requireAccessLevel(ctx context.Context, body []byte) error {
+	level := w.cfg.FSM.Store().Features()
 	switch {
-	case level < entry.TrustLevel && policy.LimitsPackages(body):
-		return c.requireLevel(ctx, entry.TrustLevel)
-	case level < entry.PersonalAccountLevel && entry.NeedsPersonalAccountLevel(body):
-		return c.requireLevel(ctx, entry.PersonalAccountLevel)
-	case level < entry.AccessLevel && entry.NeedsAccessLevel(body):
-		return c.requireLevel(ctx, entry.AccessLevel)
+	case level < entry.Level8 && policy.LimitsPackages(body):
+		return w.requireLevel(ctx, entry.Level8)
+	case level < entry.Level7 && entry.NamesPersonalAccount(body):
+		return w.requireLevel(ctx, entry.Level7)
+	case level < entry.Level6 && entry.NamesAccessFields(body):
+		return w.requireLevel(ctx, entry.Level6)
 	}
 	return nil
 }
@@ -124,8 +124,8 @@ func checkRole(name string, content []byte) error {
 // mayRunSomewhere denies a request that the signer's roles allow on no host. It runs before
 // the document is read, because later errors would reveal whether the document exists and
 // which parameters it has.
-func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
-	by, err := c.signer(proof)
+func (w *Writer) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
+	by, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
 	}
 	_, checksPackage := req.Parameters[document.PackageCheckNeedsUpgrade]
-	if checksPackage && c.cfg.FSM.Store().Features() < entry.PackageCheckLevel {
+	if checksPackage && w.cfg.FSM.Store().Features() < entry.Level7 {
 		return policy.Denied("checking a software package requires release 0.5.0 on all voters")
 	}
 
@@ -152,8 +152,8 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 // checkSecrets denies a role holder's command if it would make a host decrypt a secret outside
 // their paths. Apply does not read documents, so it cannot see a secret reference that appears
 // only after values are unescaped or joined, or that a template reads with the function param.
-func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
-	by, err := c.signer(proof)
+func (w *Writer) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
+	by, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
@@ -182,8 +182,8 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 // checkQuoting denies a role holder's command with a value that older hosts would run as code, unless it
 // has the marker that makes them reject it. Other operators can run any code, so their older clients,
 // which add no marker, keep working.
-func (c *Control) checkQuoting(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
-	by, err := c.signer(proof)
+func (w *Writer) checkQuoting(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
+	by, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
@@ -198,17 +198,17 @@ func (c *Control) checkQuoting(req *entry.SendCommandV1, doc *document.Document,
 // The function must see the same state as Apply will. Otherwise a concurrent change of labels could
 // add an eligible host to the command's targets. All other entries wait while it runs, so it is
 // omitted where it cannot fail.
-func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error {
+func (w *Writer) finalCheck(ctx context.Context, body entry.Body) func() error {
 	e, isCommand := body.(*entry.SendCommand)
 	if !isCommand {
 		return nil
 	}
 
 	// If either lookup fails, the check repeats it and reports the error.
-	if eligible, err := c.Eligible(ctx); err == nil && len(eligible) == 0 {
+	if eligible, err := w.Eligible(ctx); err == nil && len(eligible) == 0 {
 		return nil
 	}
-	if by, err := c.signer(e.Proof); err == nil && !by.Limited() {
+	if by, err := w.signer(e.Proof); err == nil && !by.Limited() {
 		return nil
 	}
 
@@ -217,7 +217,7 @@ func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error 
 		if err != nil {
 			return err
 		}
-		return c.checkEligibleTargets(ctx, req, e)
+		return w.checkEligibleTargets(ctx, req, e)
 	}
 }
 
@@ -226,8 +226,8 @@ func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error 
 // Roles can exclude voters, because voters store the whole log. An eligible host is a standby for a
 // voter, and stores the log too. Apply treats it as an ordinary host, because only Raft's
 // configuration lists eligible hosts.
-func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {
-	by, err := c.signer(e.Proof)
+func (w *Writer) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {
+	by, err := w.signer(e.Proof)
 	if err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendComma
 		return nil
 	}
 
-	eligible, err := c.Eligible(ctx)
+	eligible, err := w.Eligible(ctx)
 	if err != nil {
 		return err
 	}
@@ -243,13 +243,13 @@ func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendComma
 		return nil
 	}
 
-	cmd, err := c.resolveCommand(ctx, e)
+	cmd, err := w.resolveCommand(ctx, e)
 	if err != nil {
 		return err
 	}
 
 	for _, id := range eligible {
-		host := c.cfg.FSM.Store().Host(id)
+		host := w.cfg.FSM.Store().Host(id)
 		if host == nil || !slices.Contains(cmd.Targets, id) {
 			continue
 		}

@@ -31,7 +31,7 @@ func TestDeniedCommandDoesNotRevealDocuments(t *testing.T) {
 	})
 
 	send := func(o *fleet.Operator) error {
-		c := &Control{cfg: Config{FSM: raftfsm.New(id)}}
+		c := &Writer{cfg: Config{FSM: raftfsm.New(id)}}
 		o.Name, o.Keys = "pat", []fleet.PublicKey{key.Public()}
 		txn := c.cfg.FSM.Store().Write()
 		txn.PutOperator(o)
@@ -44,11 +44,11 @@ func TestDeniedCommandDoesNotRevealDocuments(t *testing.T) {
 	testcheck.Error(t, send(&fleet.Operator{May: []string{"SendCommand"}}), fleet.NotFound, "absent")
 }
 
-// withRule returns a Control whose operator pat has one rule, and a proof by pat.
-func withRule(rule fleet.AccessRule, fill func(*state.Txn)) (*Control, []byte) {
+// withRule returns a Writer whose operator pat has one rule, and a proof by pat.
+func withRule(rule fleet.AccessRule, fill func(*state.Txn)) (*Writer, []byte) {
 	key := identity.KeyFromSeed([32]byte{1})
 	id := fleet.IDOf(key.Public())
-	c := &Control{cfg: Config{FSM: raftfsm.New(id)}}
+	c := &Writer{cfg: Config{FSM: raftfsm.New(id)}}
 
 	txn := c.cfg.FSM.Store().Write()
 	txn.AddRoleVersion("web", state.RoleVersion{Rules: []fleet.AccessRule{rule}})

@@ -12,9 +12,9 @@ import (
 )
 
 // checkAssociation rejects an association that could not run now, before it is stored.
-func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []byte) error {
-	store := c.cfg.FSM.Store().Snapshot()
-	owner, err := c.ownerOf(store.View, policy.DefineAssociation, item, proof)
+func (w *Writer) checkAssociation(item *entry.DefineItemV1, content, proof []byte) error {
+	store := w.cfg.FSM.Store().Snapshot()
+	owner, err := w.ownerOf(store.View, policy.DefineAssociation, item, proof)
 	if err != nil {
 		return err
 	}
@@ -23,27 +23,27 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 	if err != nil {
 		return withField(err)
 	}
-	if _, err := association.TimetableOf(association.ScheduleOf(a), c.cfg.Wall()); err != nil {
+	if _, err := association.TimetableOf(association.ScheduleOf(a), w.cfg.Wall()); err != nil {
 		return withField(err)
 	}
 	if err := engine.CheckSchedule(store.View, a.Schedule); err != nil {
 		return err
 	}
 
-	if hasHookFields(content) && store.Features() < entry.DrainLevel {
-		return fleet.Errorf(fleet.Conflict, "--before, --after and --health require feature level %d for an association", entry.DrainLevel).
+	if hasHookFields(content) && store.Features() < entry.Level7 {
+		return fleet.Errorf(fleet.Conflict, "--before, --after and --health require feature level %d for an association", entry.Level7).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
-	if hasModeFields(content) && store.Features() < entry.AssociationModeLevel {
-		return fleet.Errorf(fleet.Conflict, "a mode or runbook requires feature level %d for an association", entry.AssociationModeLevel).
+	if hasModeFields(content) && store.Features() < entry.Level7 {
+		return fleet.Errorf(fleet.Conflict, "a mode or runbook requires feature level %d for an association", entry.Level7).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
-	if hasFreezeField(content) && store.Features() < entry.TrustLevel {
-		return fleet.Errorf(fleet.Conflict, "--skip-during-freeze requires feature level %d", entry.TrustLevel).
+	if hasFreezeField(content) && store.Features() < entry.Level8 {
+		return fleet.Errorf(fleet.Conflict, "--skip-during-freeze requires feature level %d", entry.Level8).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
-	if hasContinueField(content) && store.Features() < entry.TrustLevel {
-		return fleet.Errorf(fleet.Conflict, "ContinueFrom requires feature level %d", entry.TrustLevel).
+	if hasContinueField(content) && store.Features() < entry.Level8 {
+		return fleet.Errorf(fleet.Conflict, "ContinueFrom requires feature level %d", entry.Level8).
 			WithHint("upgrade all voters: fleet upgrade --help")
 	}
 
@@ -62,7 +62,7 @@ func (c *Control) checkAssociation(item *entry.DefineItemV1, content, proof []by
 	return withField(engine.CheckAssociation(store.View, a, owner))
 }
 
-// hasHookFields reports whether an association has a field that voters below entry.DrainLevel
+// hasHookFields reports whether an association has a field that voters below entry.Level7
 // reject. They reject it even if its value is empty.
 func hasHookFields(content []byte) bool {
 	var fields struct{ Before, After, Health json.RawMessage }
@@ -72,7 +72,7 @@ func hasHookFields(content []byte) bool {
 	return fields.Before != nil || fields.After != nil || fields.Health != nil
 }
 
-// hasModeFields is like hasHookFields, for entry.AssociationModeLevel.
+// hasModeFields is like hasHookFields, for entry.Level7.
 func hasModeFields(content []byte) bool {
 	var fields struct{ Mode, Runbook, TargetParameter json.RawMessage }
 	if json.Unmarshal(content, &fields) != nil {
@@ -81,7 +81,7 @@ func hasModeFields(content []byte) bool {
 	return fields.Mode != nil || fields.Runbook != nil || fields.TargetParameter != nil
 }
 
-// hasFreezeField is like hasHookFields, for entry.TrustLevel.
+// hasFreezeField is like hasHookFields, for entry.Level8.
 func hasFreezeField(content []byte) bool {
 	var fields struct{ SkipDuringFreeze json.RawMessage }
 	return json.Unmarshal(content, &fields) == nil && fields.SkipDuringFreeze != nil

@@ -61,19 +61,19 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 
 	wraps := func(a *fleet.Association) { a.Schedule = "cron(0 22-2 * * ? *)" }
 	testcheck.Error(t, put(item, wraps, empty), fleet.Conflict, "requires release 0.4.0")
-	testcheck.NoError(t, put(item, wraps, atLevel(entry.ScheduleLevel)))
+	testcheck.NoError(t, put(item, wraps, atLevel(entry.Level6)))
 
 	hooked := func(a *fleet.Association) { a.Before = "true" }
-	testcheck.Error(t, put(item, hooked, atLevel(entry.DrainLevel-1)), fleet.Conflict, "feature level 7")
-	testcheck.NoError(t, put(item, hooked, atLevel(entry.DrainLevel)))
+	testcheck.Error(t, put(item, hooked, atLevel(entry.Level7-1)), fleet.Conflict, "feature level 7")
+	testcheck.NoError(t, put(item, hooked, atLevel(entry.Level7)))
 
 	// Voters of release 0.5.0 reject these fields.
 	for _, add := range []func(*fleet.Association){
 		func(a *fleet.Association) { a.SkipDuringFreeze = true },
 		func(a *fleet.Association) { a.Mode, a.ContinueFrom = fleet.ModeSSM, "2026-01-01T00:00:00Z" },
 	} {
-		testcheck.Error(t, put(item, add, atLevel(entry.TrustLevel-1)), fleet.Conflict, "feature level 8")
-		testcheck.NoError(t, put(item, add, atLevel(entry.TrustLevel)))
+		testcheck.Error(t, put(item, add, atLevel(entry.Level8-1)), fleet.Conflict, "feature level 8")
+		testcheck.NoError(t, put(item, add, atLevel(entry.Level8)))
 	}
 
 	// The fleet has as many associations as it can, and version 1 of web-0 is active.

@@ -14,33 +14,33 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) scheduleBackup(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseScheduleBackup(body)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
 		return nil, err
 	}
-	if err := c.requireLevelIf(ctx, entry.BackupKeysLevel, entry.NeedsBackupKeysLevel, body); err != nil {
+	if err := w.requireLevelIf(ctx, entry.Level7, entry.NamesBackupKeys, body); err != nil {
 		return nil, err
 	}
-	if err := c.requireLevelIf(ctx, entry.TrustLevel, entry.NeedsBackupFilesLevel, body); err != nil {
+	if err := w.requireLevelIf(ctx, entry.Level8, entry.NamesBackupFiles, body); err != nil {
 		return nil, err
 	}
 
 	if req.Audit {
-		by, err := c.signer(proof)
+		by, err := w.signer(proof)
 		if err != nil {
 			return nil, err
 		}
-		owner := c.cfg.FSM.Store().Owner(fleet.OperatorName(req.Owner), state.Present)
+		owner := w.cfg.FSM.Store().Owner(fleet.OperatorName(req.Owner), state.Present)
 		if err := checkAuditBackup(by, owner); err != nil {
 			return nil, err
 		}
 	}
 
-	e := &entry.ScheduleBackup{Authority: c.newAuthority(body, proof)}
+	e := &entry.ScheduleBackup{Authority: w.newAuthority(body, proof)}
 	if !req.Remove { // Apply checks only the syntax
 		schedule := &fleet.BackupSchedule{
 			Schedule:   req.Schedule,
@@ -51,14 +51,14 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		if _, _, err := backup.ParseSchedule(schedule); err != nil {
 			return nil, err
 		}
-		if err := engine.CheckSchedule(c.cfg.FSM.Store().View, req.Schedule); err != nil {
+		if err := engine.CheckSchedule(w.cfg.FSM.Store().View, req.Schedule); err != nil {
 			return nil, err
 		}
 	}
 
 	// Each committed change triggers an immediate backup, which evicts the oldest one, so skip
 	// requests that change nothing.
-	store, err := c.Read(ctx, false)
+	store, err := w.Read(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (c *Control) scheduleBackup(ctx context.Context, body, proof []byte) ([]byt
 		return json.Marshal(view)
 	}
 
-	s, err := proposeAs[*fleet.BackupSchedule](ctx, c, e)
+	s, err := proposeAs[*fleet.BackupSchedule](ctx, w, e)
 	if err != nil {
 		return nil, err
 	}
@@ -105,11 +105,11 @@ func checkAuditBackup(by, owner *fleet.Operator) error {
 }
 
 // resumeAutomation ends the pause after a restore.
-func (c *Control) resumeAutomation(ctx context.Context, _, _ []byte) ([]byte, error) {
-	store, err := c.Read(ctx, false)
+func (w *Writer) resumeAutomation(ctx context.Context, _, _ []byte) ([]byte, error) {
+	store, err := w.Read(ctx, false)
 	if err == nil && store.PausedSince() != 0 {
 		resumed := entry.Note{Condition: state.AutomationCondition, Value: state.AutomationResumed}
-		_, err = c.propose(ctx, &entry.Notes{Stamp: c.cfg.Now().UnixNano(), Voter: c.cfg.Self, Notes: []entry.Note{resumed}})
+		_, err = w.propose(ctx, &entry.Notes{Stamp: w.cfg.Now().UnixNano(), Voter: w.cfg.Self, Notes: []entry.Note{resumed}})
 	}
 	return []byte("{}"), err
 }

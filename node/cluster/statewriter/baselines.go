@@ -15,7 +15,7 @@ import (
 
 // checkPatchSteps rejects a command that would scan or install by the wrong
 // baselines. The leader cannot add the right ones, because the request is signed.
-func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
+func (w *Writer) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
 	if definition.BuiltIn(req.DocumentName) && !document.Patches(req.DocumentName) {
 		return nil
 	}
@@ -27,13 +27,13 @@ func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1,
 		return nil
 	}
 
-	cmd, err := c.resolveCommand(ctx, e)
+	cmd, err := w.resolveCommand(ctx, e)
 	if err != nil {
 		return err
 	}
 
 	// The patch groups of the targets select the baselines.
-	store := c.cfg.FSM.Store().Snapshot()
+	store := w.cfg.FSM.Store().Snapshot()
 	groups := map[fleet.NodeID]string{}
 	for _, id := range cmd.Targets {
 		if n := store.Node(id); n != nil {
@@ -58,15 +58,15 @@ func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1,
 	return nil
 }
 
-// checkBaseline rejects a baseline that voters below entry.PatchLevel cannot read. They would
+// checkBaseline rejects a baseline that voters below entry.Level6 cannot read. They would
 // fail every patch command.
 func checkBaseline(v state.View, content []byte) error {
 	b, err := definition.ParseBaseline(content)
 	if err != nil {
 		return err
 	}
-	if !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
-		return window.InField("OperatingSystem", entry.ErrPatchLevel)
+	if !definition.Patchable(b.OperatingSystem) && v.Features() < entry.Level6 {
+		return window.InField("OperatingSystem", entry.ErrNeedsLevel6)
 	}
 	return nil
 }

@@ -15,9 +15,9 @@ func TestBaselineLevel(t *testing.T) {
 		c, _ := withRule(fleet.AccessRule{}, func(txn *state.Txn) { txn.SetFeatures(level, 1) })
 		return checkBaseline(c.cfg.FSM.Store().View, []byte("OperatingSystem: "+system))
 	}
-	testcheck.NoError(t, check(entry.PatchLevel-1, "RASPBIAN"))
-	testcheck.Error(t, check(entry.PatchLevel-1, "MACOS"), fleet.Conflict, "requires release 0.4.0")
-	testcheck.NoError(t, check(entry.PatchLevel, "MACOS"))
+	testcheck.NoError(t, check(entry.Level6-1, "RASPBIAN"))
+	testcheck.Error(t, check(entry.Level6-1, "MACOS"), fleet.Conflict, "requires release 0.4.0")
+	testcheck.NoError(t, check(entry.Level6, "MACOS"))
 }
 
 // The state can change before the command is proposed, so that Apply would accept it unchecked.

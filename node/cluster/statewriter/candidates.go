@@ -28,15 +28,15 @@ import (
 const probeTime = 4 * time.Second
 
 // probe connects to a host's port, and returns how far its clock is ahead.
-func (c *Control) probe(ctx context.Context, n *fleet.Node) (time.Duration, error) {
+func (w *Writer) probe(ctx context.Context, n *fleet.Node) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	offset, err := c.cfg.Probe(ctx, n.ID)
+	offset, err := w.cfg.Probe(ctx, n.ID)
 	if err == nil {
 		return offset, nil
 	}
-	c.cfg.Logger.Warn("cannot connect to a voter candidate", "peer", n.ID, "err", err)
-	return 0, errCannotConnect(c.cfg.FSM.Store().NodeName(c.cfg.Self), n, err)
+	w.cfg.Logger.Warn("cannot connect to a voter candidate", "peer", n.ID, "err", err)
+	return 0, errCannotConnect(w.cfg.FSM.Store().NodeName(w.cfg.Self), n, err)
 }
 
 // errNoDialBack is the cause of a failed probe by another host, which reports no details.
@@ -73,13 +73,13 @@ func connectHint(from string, n *fleet.Node, cause error) string {
 }
 
 // requireOpenPorts fails if Raft could not reach a host that is about to vote.
-func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) error {
-	store := c.cfg.FSM.Store()
+func (w *Writer) requireOpenPorts(ctx context.Context, next *identity.Trust) error {
+	store := w.cfg.FSM.Store()
 	failures := make([]error, len(next.Voters))
 	var wg sync.WaitGroup
 	for i, v := range next.Voters {
 		if n := store.Node(v.Node); n != nil && !store.Trust().HasVoter(v.Node) {
-			wg.Go(func() { _, failures[i] = c.probe(ctx, n) })
+			wg.Go(func() { _, failures[i] = w.probe(ctx, n) })
 		}
 	}
 	wg.Wait()
@@ -88,10 +88,10 @@ func (c *Control) requireOpenPorts(ctx context.Context, next *identity.Trust) er
 
 // probeBack returns an error if a host reports that it cannot connect to this voter's
 // registered address. The host may still reach it at another address.
-func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
-	store := c.cfg.FSM.Store()
-	self := store.Node(c.cfg.Self)
-	resp, err := rpc.MethodDialBack.Call(ctx, c.cfg.RPC, rpc.Agent(id), &rpc.Empty{})
+func (w *Writer) probeBack(ctx context.Context, id fleet.NodeID) error {
+	store := w.cfg.FSM.Store()
+	self := store.Node(w.cfg.Self)
+	resp, err := rpc.MethodDialBack.Call(ctx, w.cfg.RPC, rpc.Agent(id), &rpc.Empty{})
 	if err != nil || resp.TCP || self == nil {
 		return nil // older releases do not support this probe
 	}
@@ -100,58 +100,58 @@ func (c *Control) probeBack(ctx context.Context, id fleet.NodeID) error {
 
 // awaitCandidate waits until a host has replicated the log. If that is slow, it checks that
 // the host can connect back, because a host with a new store first contacts the voters.
-func (c *Control) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
+func (w *Writer) awaitCandidate(ctx context.Context, id fleet.NodeID) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
 	slow := time.AfterFunc(probeTime, func() {
-		err := c.probeBack(ctx, id)
+		err := w.probeBack(ctx, id)
 		if err == nil {
 			return
 		}
 
 		// The host may have reached this voter at another address, so give up only if it shows no progress.
-		responses := askOthers(ctx, c, []fleet.NodeID{id}, rpc.MethodApplied)
+		responses := askOthers(ctx, w, []fleet.NodeID{id}, rpc.MethodApplied)
 		if resp := responses[0]; resp == nil || resp.Index == 0 {
 			cancel(err)
 		}
 	})
 	defer slow.Stop()
 
-	err := c.cfg.Quorum.CaughtUp(ctx, id)
+	err := w.cfg.Quorum.CaughtUp(ctx, id)
 	if err == nil {
 		return nil
 	}
 	if probeErr := context.Cause(ctx); fleet.KindOf(probeErr) == fleet.Conflict {
 		return probeErr // the timer above ended the wait, with the error of probeBack
 	}
-	name := c.cfg.FSM.Store().NodeName(id)
+	name := w.cfg.FSM.Store().NodeName(id)
 	return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", name, err).
 		WithHint("check its connections with fleet doctor on %s, then run the command again", name)
 }
 
 // CandidateWarnings reports what would make a host a poor voter.
-func (c *Control) CandidateWarnings(ctx context.Context, id fleet.NodeID) (all []fleet.Warning) {
-	store := c.cfg.FSM.Store()
+func (w *Writer) CandidateWarnings(ctx context.Context, id fleet.NodeID) (all []fleet.Warning) {
+	store := w.cfg.FSM.Store()
 	n := store.Node(id)
 	if n == nil || store.Trust().HasVoter(id) {
 		return nil
 	}
 
-	self := store.NodeName(c.cfg.Self)
-	if offset, err := c.probe(ctx, n); err != nil {
+	self := store.NodeName(w.cfg.Self)
+	if offset, err := w.probe(ctx, n); err != nil {
 		all = append(all, warning.PortClosed.With(err, fleet.HintOf(err)))
 	} else if offset.Abs() > entry.Skew {
 		all = append(all, warning.CandidateClockOff.With(n.Name, fleet.OffsetText(offset), self))
 	}
 
-	seen := c.Presence(ctx)
+	seen := w.Presence(ctx)
 	if slices.Contains(seen[id].Warnings, warning.DiskFull.Code) {
 		all = append(all, warning.CandidateDiskLow.With(n.Name))
 	}
 
 	version := seen[id].Version
-	ownVersion := seen[c.cfg.Self].Version
+	ownVersion := seen[w.cfg.Self].Version
 	if version != "" && ownVersion != "" && version != ownVersion {
 		all = append(all, warning.CandidateVersionSkew.With(n.Name, version, self, ownVersion))
 	}

@@ -23,31 +23,31 @@ import (
 )
 
 // applyChange commits several requests as one transaction; see raftfsm/change.go.
-func (c *Control) applyChange(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) applyChange(ctx context.Context, body, proof []byte) ([]byte, error) {
 	var req fleet.ApplyChangeRequest
 	if err := wire.StrictJSON(body, &req); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
-	if err := c.requireLevel(ctx, entry.ChangeLevel); err != nil {
+	if err := w.requireLevel(ctx, entry.Level7); err != nil {
 		return nil, err
 	}
 
 	change := &entry.ChangeV1{Parts: req.Parts, Basis: req.Basis, Source: sourceOf(ctx), Claimed: clientaddr.From(ctx)}
-	whole := entry.NewChange(c.cfg.Now().UnixNano(), change)
-	if err := c.checkLeaderClock(whole); err != nil {
+	whole := entry.NewChange(w.cfg.Now().UnixNano(), change)
+	if err := w.checkLeaderClock(whole); err != nil {
 		return nil, err
 	}
 	if err := checkSameSigner(change, proof); err != nil {
 		return nil, err
 	}
-	if _, isRetry := c.answerToRetry(whole, change.Parts[0].Proof); isRetry {
+	if _, isRetry := w.answerToRetry(whole, change.Parts[0].Proof); isRetry {
 		return json.Marshal(struct{}{})
 	}
 
-	if err := c.checkChange(ctx, change, whole); err != nil {
+	if err := w.checkChange(ctx, change, whole); err != nil {
 		return nil, err
 	}
-	if err := c.proposeFragments(ctx, whole); err != nil {
+	if err := w.proposeFragments(ctx, whole); err != nil {
 		return nil, err
 	}
 	return json.Marshal(struct{}{})
@@ -74,8 +74,8 @@ func checkSameSigner(change *entry.ChangeV1, proof []byte) error {
 }
 
 // checkChange returns the reason to reject a new change, if any.
-func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole *entry.Change) error {
-	_, dryRunErr := c.dryRun(ctx, whole)
+func (w *Writer) checkChange(ctx context.Context, change *entry.ChangeV1, whole *entry.Change) error {
+	_, dryRunErr := w.dryRun(ctx, whole)
 
 	// If the state has changed since the client planned the change, the client must plan it again.
 	// Errors in single parts could be mere consequences, so they are not reported.
@@ -84,15 +84,15 @@ func (c *Control) checkChange(ctx context.Context, change *entry.ChangeV1, whole
 	}
 
 	// Run the handlers even if the dry run failed, because their errors are more helpful.
-	if err := c.checkParts(ctx, change.Parts); err != nil {
+	if err := w.checkParts(ctx, change.Parts); err != nil {
 		return err
 	}
 	return dryRunErr
 }
 
 // checkParts validates each part against a copy of the state that includes the parts before it.
-func (c *Control) checkParts(ctx context.Context, parts []fleet.ChangePart) error {
-	draft := c.newDraft()
+func (w *Writer) checkParts(ctx context.Context, parts []fleet.ChangePart) error {
+	draft := w.newDraft()
 	for _, part := range parts {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -105,9 +105,9 @@ func (c *Control) checkParts(ctx context.Context, parts []fleet.ChangePart) erro
 }
 
 // draftPart runs the handler that a part would have on its own. c must have a draft state.
-func (c *Control) draftPart(ctx context.Context, part fleet.ChangePart) error {
+func (w *Writer) draftPart(ctx context.Context, part fleet.ChangePart) error {
 	if editsLabels := part.Operation != ""; editsLabels {
-		return c.draftLabels(ctx, part)
+		return w.draftLabels(ctx, part)
 	}
 
 	t, err := definition.ByName(part.Type)
@@ -115,21 +115,21 @@ func (c *Control) draftPart(ctx context.Context, part fleet.ChangePart) error {
 		return err
 	}
 	sent := fleet.SignedDefine{Request: part.Request, Contents: part.Contents}
-	_, err = c.defineSigned(ctx, t, sent, part.Proof)
+	_, err = w.defineSigned(ctx, t, sent, part.Proof)
 	return err
 }
 
-func (c *Control) draftLabels(ctx context.Context, part fleet.ChangePart) error {
-	err := c.authenticate(part.Operation, part.Request, part.Proof)
+func (w *Writer) draftLabels(ctx context.Context, part fleet.ChangePart) error {
+	err := w.authenticate(part.Operation, part.Request, part.Proof)
 	if err != nil {
 		return err
 	}
 
 	switch part.Operation {
 	case ops.AddTagsToResource.Name:
-		_, err = c.addTags(ctx, part.Request, part.Proof)
+		_, err = w.addTags(ctx, part.Request, part.Proof)
 	case ops.RemoveTagsFromResource.Name:
-		_, err = c.removeTags(ctx, part.Request, part.Proof)
+		_, err = w.removeTags(ctx, part.Request, part.Proof)
 	default:
 		err = fleet.Errorf(fleet.Invalid, "the operation %.64q cannot be part of a change", part.Operation)
 	}
@@ -137,17 +137,17 @@ func (c *Control) draftLabels(ctx context.Context, part fleet.ChangePart) error 
 }
 
 // proposeFragments commits a change as one or more fragments, each of which fits in a log entry. The
-// state collects the fragments of only one change at a time, so c.changing serves as a lock.
-func (c *Control) proposeFragments(ctx context.Context, whole *entry.Change) error {
+// state collects the fragments of only one change at a time, so w.changing serves as a lock.
+func (w *Writer) proposeFragments(ctx context.Context, whole *entry.Change) error {
 	select {
-	case c.changing <- struct{}{}:
-		defer func() { <-c.changing }()
+	case w.changing <- struct{}{}:
+		defer func() { <-w.changing }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 
 	for _, fragment := range whole.Fragments() {
-		answer, err := c.Propose(ctx, fragment)
+		answer, err := w.Propose(ctx, fragment)
 		if err != nil {
 			return err
 		}

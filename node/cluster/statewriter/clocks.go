@@ -20,8 +20,8 @@ func clocksDisagree(err error) bool {
 }
 
 // checkLeaderClock returns an error unless this leader's clock can be trusted to timestamp the entry.
-func (c *Control) checkLeaderClock(body entry.Body) error {
-	err := c.cfg.Clock()
+func (w *Writer) checkLeaderClock(body entry.Body) error {
+	err := w.cfg.Clock()
 	if err == nil {
 		return nil
 	}
@@ -36,33 +36,33 @@ func (c *Control) checkLeaderClock(body entry.Body) error {
 
 // executeFor executes a request that a client sent to a voter. If it seems expired while the
 // leader's clock is in doubt, the error blames that clock and not the client's.
-func (c *Control) executeFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
-	answer, err := c.execute(ctx, operation, body, proof)
+func (w *Writer) executeFor(ctx context.Context, voter fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
+	answer, err := w.execute(ctx, operation, body, proof)
 	if fleet.KindOf(err) != fleet.Expired {
 		return answer, err
 	}
 
-	clockErr := c.cfg.Clock()
+	clockErr := w.cfg.Clock()
 	switch {
 	case clockErr == nil:
 		return nil, err
 	case !clocksDisagree(clockErr):
 		return nil, fleet.Errorf(fleet.NotLeader, "%w", clockErr)
-	case operation == ops.ChangeQuorum.Name && voter != c.cfg.Self && c.keepsVoter(body, voter):
+	case operation == ops.ChangeQuorum.Name && voter != w.cfg.Self && w.keepsVoter(body, voter):
 		// Transfer leadership to the voter that forwarded the request. It accepted the client's
 		// connection, so its clock agrees with the client's.
-		transferErr := c.cfg.Quorum.TransferTo(ctx, voter)
+		transferErr := w.cfg.Quorum.TransferTo(ctx, voter)
 		return nil, fleet.Errorf(fleet.NotLeader, "%v", errors.Join(clockErr, transferErr))
 	}
 	return nil, clockErr
 }
 
 // keepsVoter reports whether the root key signed a new quorum that includes a voter.
-func (c *Control) keepsVoter(body []byte, voter fleet.NodeID) bool {
+func (w *Writer) keepsVoter(body []byte, voter fleet.NodeID) bool {
 	var req fleet.ChangeQuorumRequest
 	if wire.StrictJSON(body, &req) != nil || len(req.Trust) == 0 {
 		return false
 	}
-	next, err := c.nextTrust(c.cfg.FSM.Store(), req.Trust, req.After)
+	next, err := w.nextTrust(w.cfg.FSM.Store(), req.Trust, req.After)
 	return err == nil && next.HasVoter(voter)
 }

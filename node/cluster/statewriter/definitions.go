@@ -17,17 +17,17 @@ import (
 
 // define changes definitions of one type. The body holds the signed request and the contents
 // that it references by digest.
-func (c *Control) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
+func (w *Writer) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
 	var sent fleet.SignedDefine
 	if err := wire.StrictJSON(body, &sent); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
-	return c.defineSigned(ctx, t, sent, proof)
+	return w.defineSigned(ctx, t, sent, proof)
 }
 
 // defineSigned is define for a decoded body.
-func (c *Control) defineSigned(ctx context.Context, t definition.Type, sent fleet.SignedDefine, proof []byte) ([]byte, error) {
-	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
+func (w *Writer) defineSigned(ctx context.Context, t definition.Type, sent fleet.SignedDefine, proof []byte) ([]byte, error) {
+	if err := w.authenticate(t.Operation(), sent.Request, proof); err != nil {
 		return nil, err
 	}
 
@@ -35,11 +35,11 @@ func (c *Control) defineSigned(ctx context.Context, t definition.Type, sent flee
 	if err != nil {
 		return nil, err
 	}
-	if err := req.CheckDigests(); err != nil { // Apply checks this only from entry.DigestLevel
+	if err := req.CheckDigests(); err != nil { // Apply checks this only from entry.Level7
 		return nil, err
 	}
-	if t.Level > 0 || req.NeedsRoleLevel() {
-		if err := c.requireLevel(ctx, max(t.Level, entry.RoleLevel)); err != nil {
+	if t.Level > 0 || req.NamesRoleFields() {
+		if err := w.requireLevel(ctx, max(t.Level, entry.Level5)); err != nil {
 			return nil, err
 		}
 	}
@@ -51,24 +51,24 @@ func (c *Control) defineSigned(ctx context.Context, t definition.Type, sent flee
 	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
 	for i := range req.Items {
 		item := &req.Items[i]
-		if err := c.checkItem(ctx, t, item, contents, proof); err != nil {
+		if err := w.checkItem(ctx, t, item, contents, proof); err != nil {
 			return nil, err
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
 	}
-	if err := checkCount(c.cfg.FSM.Store().View, t, req.Items); err != nil {
+	if err := checkCount(w.cfg.FSM.Store().View, t, req.Items); err != nil {
 		return nil, err
 	}
 
-	e := &entry.Define{Authority: c.newAuthority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
-	if _, err := c.propose(ctx, e); err != nil {
+	e := &entry.Define{Authority: w.newAuthority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
+	if _, err := w.propose(ctx, e); err != nil {
 		return nil, err
 	}
 	return json.Marshal(result)
 }
 
 // checkItem validates the change of one definition. contents holds the request's contents.
-func (c *Control) checkItem(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+func (w *Writer) checkItem(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
 	contents map[fleet.Digest][]byte, proof []byte) error {
 	for _, l := range item.Labels {
 		if !t.Labels.Allows(l.Label) {
@@ -80,38 +80,38 @@ func (c *Control) checkItem(ctx context.Context, t definition.Type, item *entry.
 		if err := t.Check(item.Name, content, item.Attributes); err != nil {
 			return fmt.Errorf("%s: %w", item.Name, err)
 		}
-		if err := c.checkEncryptionKey(item.Name, item.Attributes); err != nil {
+		if err := w.checkEncryptionKey(item.Name, item.Attributes); err != nil {
 			return err
 		}
-		if err := c.checkAgainstState(ctx, t, item, content, proof); err != nil {
+		if err := w.checkAgainstState(ctx, t, item, content, proof); err != nil {
 			return policy.WithTemplateRemedy(err)
 		}
-		if err := checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
+		if err := checkScans(w.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
 			return err
 		}
 	}
 
 	if item.Remove {
-		return c.checkItemRemoval(t, item, proof)
+		return w.checkItemRemoval(t, item, proof)
 	}
 	return nil
 }
 
 // checkAgainstState runs the checks of a type that need the fleet's state or the signer.
-func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+func (w *Writer) checkAgainstState(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
 	content, proof []byte) error {
-	v := c.cfg.FSM.Store().View
+	v := w.cfg.FSM.Store().View
 	switch t.Name {
 	case fleet.GrantType:
-		return c.authorizeGrant(item, content, proof)
+		return w.authorizeGrant(item, content, proof)
 	case fleet.RoleType:
 		roleErr := checkRole(item.Name, content)
-		levelErr := c.requireAccessLevel(ctx, content)
+		levelErr := w.requireAccessLevel(ctx, content)
 		return cmp.Or(roleErr, levelErr)
 	case "Baseline":
 		return window.InField(item.Name, checkBaseline(v, content))
 	case fleet.ProviderType:
-		return checkProvider(v, content, c.cfg.Now().UnixNano())
+		return checkProvider(v, content, w.cfg.Now().UnixNano())
 	case fleet.SnapshotType:
 		return checkSnapshot(v, item.Name, content)
 	case fleet.SnapshotLabelType:
@@ -119,23 +119,23 @@ func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item
 	case fleet.SnapshotDefaultType:
 		return checkSnapshotDefault(v, content)
 	case fleet.RunbookType:
-		return window.InField(item.Name, c.checkRunbook(ctx, content))
+		return window.InField(item.Name, w.checkRunbook(ctx, content))
 	case fleet.WindowType:
-		return window.InField(item.Name, c.checkWindow(item, content, proof))
+		return window.InField(item.Name, w.checkWindow(item, content, proof))
 	case fleet.AssociationType:
-		return window.InField(item.Name, c.checkAssociation(item, content, proof))
+		return window.InField(item.Name, w.checkAssociation(item, content, proof))
 	case fleet.NotificationType:
-		return window.InField(item.Name, c.checkNotification(item, content, proof))
+		return window.InField(item.Name, w.checkNotification(item, content, proof))
 	}
 	return nil
 }
 
 // checkItemRemoval rejects the removal of a definition that is in use.
-func (c *Control) checkItemRemoval(t definition.Type, item *entry.DefineItemV1, proof []byte) error {
-	v := c.cfg.FSM.Store().View
+func (w *Writer) checkItemRemoval(t definition.Type, item *entry.DefineItemV1, proof []byte) error {
+	v := w.cfg.FSM.Store().View
 	switch t.Name {
 	case fleet.RunbookType:
-		return c.checkRunbookRemoval(item, proof)
+		return w.checkRunbookRemoval(item, proof)
 	case fleet.SnapshotType:
 		return checkSnapshotRemoval(v, item.Name)
 	case fleet.SnapshotLabelType:
@@ -148,7 +148,7 @@ func (c *Control) checkItemRemoval(t definition.Type, item *entry.DefineItemV1, 
 
 // documentOf returns the content and version of a request's document, which is either built in
 // or stored.
-func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
+func (w *Writer) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
 	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
 		return content, version, nil
 	}
@@ -156,7 +156,7 @@ func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version 
 		return versions[0], "1", nil // Apply rejects the unknown digest
 	}
 
-	store := c.cfg.FSM.Store().Snapshot()
+	store := w.cfg.FSM.Store().Snapshot()
 	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
 	if err != nil {
 		e := fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "%v", err)

@@ -20,8 +20,8 @@ import (
 )
 
 // keyToRecord returns the quorum key of a candidate, or zero while some members could not read it.
-func (c *Control) keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
-	if c.cfg.FSM.Store().Features() < entry.TrustLevel {
+func (w *Writer) keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
+	if w.cfg.FSM.Store().Features() < entry.Level8 {
 		return fleet.PublicKey{}, nil
 	}
 
@@ -37,13 +37,13 @@ func (c *Control) keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
 	return fleet.PublicKey(key), nil
 }
 
-// recordMissingKeys records the keys of the hosts that became eligible below entry.TrustLevel. From
+// recordMissingKeys records the keys of the hosts that became eligible below entry.Level8. From
 // that level, the voters refuse such a host until this has succeeded.
-func (c *Control) recordMissingKeys(ctx context.Context) error {
-	if c.cfg.FSM.Store().Features() < entry.TrustLevel {
+func (w *Writer) recordMissingKeys(ctx context.Context) error {
+	if w.cfg.FSM.Store().Features() < entry.Level8 {
 		return nil
 	}
-	servers, err := c.cfg.Quorum.Servers()
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return err
 	}
@@ -51,39 +51,39 @@ func (c *Control) recordMissingKeys(ctx context.Context) error {
 	var failures []error
 	for _, s := range servers {
 		if !s.Voter && s.Key.IsZero() {
-			failures = append(failures, c.recordCurrentKey(ctx, s))
+			failures = append(failures, w.recordCurrentKey(ctx, s))
 		}
 	}
 	return errors.Join(failures...)
 }
 
-func (c *Control) recordCurrentKey(ctx context.Context, s quorum.Server) error {
-	key, err := c.fetchQuorumKey(ctx, s.ID)
+func (w *Writer) recordCurrentKey(ctx context.Context, s quorum.Server) error {
+	key, err := w.fetchQuorumKey(ctx, s.ID)
 	if err != nil {
 		return fmt.Errorf("fetch the quorum key of %s: %w", s.ID, err)
 	}
 
-	done, err := c.lockMembership(ctx)
+	done, err := w.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 
 	// An operator may have removed the host meanwhile, or added it again.
-	servers, err := c.cfg.Quorum.Servers()
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil || !slices.Contains(servers, s) {
 		return err
 	}
-	return c.cfg.Quorum.AddNonvoter(ctx, s.ID, key)
+	return w.cfg.Quorum.AddNonvoter(ctx, s.ID, key)
 }
 
 // fetchQuorumKey asks a host for the quorum key that it has now.
-func (c *Control) fetchQuorumKey(ctx context.Context, id fleet.NodeID) (fleet.PublicKey, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.scaled(probeTime))
+func (w *Writer) fetchQuorumKey(ctx context.Context, id fleet.NodeID) (fleet.PublicKey, error) {
+	ctx, cancel := context.WithTimeout(ctx, w.scaled(probeTime))
 	defer cancel()
 
 	// The connection authenticates the host by its agent key.
-	resp, err := rpc.MethodCandidate.Call(ctx, c.cfg.RPC, rpc.Agent(id), &rpc.CandidateRequest{})
+	resp, err := rpc.MethodCandidate.Call(ctx, w.cfg.RPC, rpc.Agent(id), &rpc.CandidateRequest{})
 	if err != nil {
 		return fleet.PublicKey{}, err
 	}

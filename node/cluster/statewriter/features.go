@@ -62,62 +62,62 @@ func (r *raising) recordAttempt(now time.Time, err error) {
 }
 
 // requireLevel returns nil if a feature level is in effect, raising the level first if possible.
-func (c *Control) requireLevel(ctx context.Context, need uint32) error {
-	if need <= c.cfg.FSM.Store().Features() {
+func (w *Writer) requireLevel(ctx context.Context, need uint32) error {
+	if need <= w.cfg.FSM.Store().Features() {
 		return nil
 	}
 
 	// A draft is a temporary copy of the state, on which changes are tried without committing them.
-	if c.cfg.FSM.IsDraft() {
+	if w.cfg.FSM.IsDraft() {
 		return fleet.Errorf(fleet.Conflict, "this change requires feature level %d", need).
 			WithHint("upgrade the voters: fleet upgrade --help")
 	}
 
 	// An attempt contacts every quorum member, so concurrent requests wait for it and share its result.
 	select {
-	case c.raising.turn <- struct{}{}:
-		defer func() { <-c.raising.turn }()
+	case w.raising.turn <- struct{}{}:
+		defer func() { <-w.raising.turn }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if need <= c.cfg.FSM.Store().Features() {
+	if need <= w.cfg.FSM.Store().Features() {
 		return nil // another request raised it during the wait
 	}
 
-	if err := c.raising.recentFailure(c.cfg.Now()); err != nil {
+	if err := w.raising.recentFailure(w.cfg.Now()); err != nil {
 		return err
 	}
 
-	err := c.raiseFeatureLevel(ctx, need)
-	c.raising.recordAttempt(c.cfg.Now(), err)
+	err := w.raiseFeatureLevel(ctx, need)
+	w.raising.recordAttempt(w.cfg.Now(), err)
 	return err
 }
 
 // requireLevelIf is like requireLevel, but only if needs reports that the request uses the level.
 // It skips that parsing once the level is in effect.
-func (c *Control) requireLevelIf(ctx context.Context, level uint32, needs func(body []byte) bool, body []byte) error {
-	if c.cfg.FSM.Store().Features() >= level || !needs(body) {
+func (w *Writer) requireLevelIf(ctx context.Context, level uint32, needs func(body []byte) bool, body []byte) error {
+	if w.cfg.FSM.Store().Features() >= level || !needs(body) {
 		return nil
 	}
-	return c.requireLevel(ctx, level)
+	return w.requireLevel(ctx, level)
 }
 
 // raiseFeatureLevel raises the level to the highest that all quorum members support. It fails if that is
 // below need.
-func (c *Control) raiseFeatureLevel(ctx context.Context, need uint32) error {
-	levels, err := c.fetchFeatureLevels(ctx)
+func (w *Writer) raiseFeatureLevel(ctx context.Context, need uint32) error {
+	levels, err := w.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
-	if err := c.checkNoneBehind(levels, need); err != nil {
+	if err := w.checkNoneBehind(levels, need); err != nil {
 		return err
 	}
 
 	var unreachable []string
-	lowest := c.cfg.Level()
+	lowest := w.cfg.Level()
 	for id, level := range levels {
 		if level == levelUnknown {
-			unreachable = append(unreachable, c.cfg.FSM.Store().NodeName(id))
+			unreachable = append(unreachable, w.cfg.FSM.Store().NodeName(id))
 		}
 		lowest = min(lowest, level)
 	}
@@ -132,25 +132,25 @@ func (c *Control) raiseFeatureLevel(ctx context.Context, need uint32) error {
 		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, but this host supports level %d", need, lowest)
 	}
 
-	a, err := c.Propose(ctx, &entry.Features{Stamp: c.cfg.Now().UnixNano(), Level: lowest})
+	a, err := w.Propose(ctx, &entry.Features{Stamp: w.cfg.Now().UnixNano(), Level: lowest})
 	if err != nil {
 		return err
 	}
 	if a.Err == nil {
-		c.cfg.Logger.Info("feature level raised", "level", lowest)
+		w.cfg.Logger.Info("feature level raised", "level", lowest)
 	}
-	if c.cfg.FSM.Store().Features() < need {
+	if w.cfg.FSM.Store().Features() < need {
 		return a.Err
 	}
 	return nil // raised by this entry or a concurrent one
 }
 
 // checkNoneBehind names the voters that report a level below need.
-func (c *Control) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) error {
+func (w *Writer) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) error {
 	var behind []string
 	for id, level := range levels {
 		if level != levelUnknown && level < need {
-			behind = append(behind, c.cfg.FSM.Store().NodeName(id))
+			behind = append(behind, w.cfg.FSM.Store().NodeName(id))
 		}
 	}
 	if len(behind) == 0 {
@@ -165,17 +165,17 @@ func (c *Control) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) e
 }
 
 // checkForwardable checks a request before it is forwarded to the leader. It rejects one that needs
-// entry.RoleLevel while a voter's release is too old for that. That voter may be the leader, which
+// entry.Level5 while a voter's release is too old for that. That voter may be the leader, which
 // would misread the request and report a bad signature.
-func (c *Control) checkForwardable(ctx context.Context, operation string, body []byte) error {
-	if c.cfg.FSM.Store().Features() >= entry.RoleLevel || !needsRoleLevel(operation, body) {
+func (w *Writer) checkForwardable(ctx context.Context, operation string, body []byte) error {
+	if w.cfg.FSM.Store().Features() >= entry.Level5 || !needsRoleLevel(operation, body) {
 		return nil
 	}
-	levels, err := c.fetchFeatureLevels(ctx)
+	levels, err := w.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
-	return c.checkNoneBehind(levels, entry.RoleLevel)
+	return w.checkNoneBehind(levels, entry.Level5)
 }
 
 func needsRoleLevel(operation string, body []byte) bool {
@@ -185,7 +185,7 @@ func needsRoleLevel(operation string, body []byte) bool {
 	}
 	t, err := definition.ByOperation(operation)
 	if err != nil {
-		return entry.NeedsRoleLevel(body) // not a definition
+		return entry.NamesRoleFields(body) // not a definition
 	}
 
 	var sent fleet.SignedDefine
@@ -196,28 +196,28 @@ func needsRoleLevel(operation string, body []byte) bool {
 	if err != nil {
 		return false
 	}
-	return t.Level > 0 || req.NeedsRoleLevel()
+	return t.Level > 0 || req.NamesRoleFields()
 }
 
 // fetchFeatureLevels returns the feature level supported by each host in trust.json or the Raft
 // configuration, or levelUnknown for an unreachable host.
-func (c *Control) fetchFeatureLevels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) fetchFeatureLevels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
 	}
 	ids := idsOf(servers)
-	if t := c.cfg.FSM.Store().Trust(); t != nil {
+	if t := w.cfg.FSM.Store().Trust(); t != nil {
 		ids = append(ids, t.VoterIDs()...)
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 
 	levels := map[fleet.NodeID]uint32{}
-	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
+	for i, resp := range askOthers(ctx, w, ids, rpc.MethodApplied) {
 		switch id := ids[i]; {
-		case id == c.cfg.Self:
-			levels[id] = c.cfg.Level()
+		case id == w.cfg.Self:
+			levels[id] = w.cfg.Level()
 		case resp == nil:
 			levels[id] = levelUnknown
 		default:
@@ -229,13 +229,13 @@ func (c *Control) fetchFeatureLevels(ctx context.Context) (map[fleet.NodeID]uint
 
 // RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible. It also
 // brings older records up to that level.
-func (c *Control) RaiseFeatures(ctx context.Context) {
+func (w *Writer) RaiseFeatures(ctx context.Context) {
 	for {
-		if err := c.tryRaise(ctx); err != nil && ctx.Err() == nil {
-			c.cfg.Logger.Debug("feature level not raised", "err", err)
+		if err := w.tryRaise(ctx); err != nil && ctx.Err() == nil {
+			w.cfg.Logger.Debug("feature level not raised", "err", err)
 		}
-		if err := c.recordMissingKeys(ctx); err != nil && ctx.Err() == nil {
-			c.cfg.Logger.Debug("the key of an eligible host is not recorded yet", "err", err)
+		if err := w.recordMissingKeys(ctx); err != nil && ctx.Err() == nil {
+			w.cfg.Logger.Debug("the key of an eligible host is not recorded yet", "err", err)
 		}
 		if !sleep.For(ctx, raiseEvery) {
 			return
@@ -244,14 +244,14 @@ func (c *Control) RaiseFeatures(ctx context.Context) {
 }
 
 // tryRaise raises the level if every quorum member responds, and supports a higher one.
-func (c *Control) tryRaise(ctx context.Context) error {
-	committed := c.cfg.FSM.Store().Features()
-	lowest := c.cfg.Level()
+func (w *Writer) tryRaise(ctx context.Context) error {
+	committed := w.cfg.FSM.Store().Features()
+	lowest := w.cfg.Level()
 	if lowest <= committed {
 		return nil
 	}
 
-	levels, err := c.fetchFeatureLevels(ctx)
+	levels, err := w.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
@@ -261,5 +261,5 @@ func (c *Control) tryRaise(ctx context.Context) error {
 	if lowest <= committed {
 		return nil
 	}
-	return c.raiseFeatureLevel(ctx, lowest)
+	return w.raiseFeatureLevel(ctx, lowest)
 }

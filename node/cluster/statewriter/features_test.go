@@ -24,7 +24,7 @@ func (l *leader) wantLevel(want uint32) {
 // the leader raises the level only if every member confirms that it supports it.
 func TestRaisingTheLevel(t *testing.T) {
 	t.Parallel()
-	const old, needed = entry.ChangeLevel - 1, entry.ChangeLevel
+	const old, needed = entry.Level7 - 1, entry.Level7
 
 	for name, tc := range map[string]struct {
 		prepare func(l *leader)
@@ -96,9 +96,9 @@ func TestLevelFollowsAnUpgrade(t *testing.T) {
 func TestRequestIsNotForwardedToAnOlderLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLeaderAt(t, entry.RoleLevel-1)
+		l := newLeaderAt(t, entry.Level5-1)
 		ctl2, _ := l.addVoters()
-		l.supports(entry.RoleLevel - 1)
+		l.supports(entry.Level5 - 1)
 		testcheck.NoError(t, l.sendTo(ctl2, l.sign(saveTarget("web"))))
 		l.forwarded = func(_ context.Context, _ identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
 			t.Errorf("the leader got a %s request, want none", req.Operation)

@@ -16,17 +16,17 @@ const GossipKeyAge = 30 * 24 * time.Hour
 
 // rotateGossipKey starts a rotation, which the leader then completes automatically. Generating
 // the key here is safe: it grants no permissions, and every member knows it anyway.
-func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) rotateGossipKey(ctx context.Context, body, proof []byte) ([]byte, error) {
 	if _, err := entry.ParseRotateGossipKey(body); err != nil {
 		return nil, err
 	}
 
 	key := make([]byte, entry.GossipKeySize)
 	rand.Read(key)
-	keys, err := proposeAs[*state.GossipKeys](ctx, c, &entry.GossipKey{
-		Stamp:   c.cfg.Now().UnixNano(),
+	keys, err := proposeAs[*state.GossipKeys](ctx, w, &entry.GossipKey{
+		Stamp:   w.cfg.Now().UnixNano(),
 		Step:    entry.GossipKeyMade,
-		Version: c.cfg.FSM.Store().GossipKeys().Version,
+		Version: w.cfg.FSM.Store().GossipKeys().Version,
 		Key:     key,
 		Request: body,
 		Proof:   proof,

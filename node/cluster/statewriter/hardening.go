@@ -81,7 +81,7 @@ func (scan hardeningScan) check(v state.View) error {
 		return err
 	}
 
-	if v.Features() < entry.TrustLevel {
+	if v.Features() < entry.Level8 {
 		return fleet.Errorf(fleet.Conflict, "tailoring files require release 0.6.0 on every voter").WithHint("see: fleet upgrade")
 	}
 	tailoring, err := storedHardeningFile(v, scan.tailoring, scan.tailoringSHA256)

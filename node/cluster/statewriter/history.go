@@ -23,20 +23,20 @@ type lastHistory struct {
 
 // History returns the invocations of an archived command. The slice is shared and must not be
 // modified.
-func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
-	c.history.mu.Lock()
-	digest, rows := c.history.digest, c.history.rows
-	c.history.mu.Unlock()
+func (w *Writer) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
+	w.history.mu.Lock()
+	digest, rows := w.history.digest, w.history.rows
+	w.history.mu.Unlock()
 	if digest == cmd.History.Digest {
 		return rows, nil
 	}
 
-	b, err := c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+	b, err := w.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
 	if err != nil { // missing, or corrupt and now deleted
-		if err := c.FetchHistory(ctx, cmd); err != nil {
+		if err := w.FetchHistory(ctx, cmd); err != nil {
 			return nil, err
 		}
-		b, err = c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+		b, err = w.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
 		if err != nil {
 			return nil, err
 		}
@@ -46,36 +46,36 @@ func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invo
 		return nil, err
 	}
 
-	c.history.mu.Lock()
-	defer c.history.mu.Unlock()
-	c.history.digest = cmd.History.Digest
-	c.history.rows = rows
+	w.history.mu.Lock()
+	defer w.history.mu.Unlock()
+	w.history.digest = cmd.History.Digest
+	w.history.rows = rows
 	return rows, nil
 }
 
 // ForgetHistory clears the cache of History.
-func (c *Control) ForgetHistory() {
-	c.history.mu.Lock()
-	defer c.history.mu.Unlock()
-	c.history.digest = fleet.Digest{}
-	c.history.rows = nil
+func (w *Writer) ForgetHistory() {
+	w.history.mu.Lock()
+	defer w.history.mu.Unlock()
+	w.history.digest = fleet.Digest{}
+	w.history.rows = nil
 }
 
 // FetchHistory copies a command's archive from another quorum member.
-func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return err
 	}
 	var targets []rpc.Target
 	for _, s := range servers {
-		if s.ID != c.cfg.Self {
+		if s.ID != w.cfg.Self {
 			targets = append(targets, rpc.QuorumHost(s.ID))
 		}
 	}
 
-	failures := c.fetchAny(ctx, c.cfg.Histories, (*blob.Store).Create, targets, cmd.History.Digest)
-	if c.cfg.Histories.Has(cmd.History.Digest) {
+	failures := w.fetchAny(ctx, w.cfg.Histories, (*blob.Store).Create, targets, cmd.History.Digest)
+	if w.cfg.Histories.Has(cmd.History.Digest) {
 		return nil
 	}
 
@@ -89,14 +89,14 @@ func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 // local state if stale is set. Archived invocations are inlined, so the snapshot is
 // self-contained; an archive that no host has is referenced by its digest. level is the
 // highest feature level that the reader supports.
-func (c *Control) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
-	if _, err := c.Read(ctx, stale); err != nil {
+func (w *Writer) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
+	if _, err := w.Read(ctx, stale); err != nil {
 		return err
 	}
-	return c.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
-		rows, err := c.History(ctx, cmd)
+	return w.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
+		rows, err := w.History(ctx, cmd)
 		if err != nil {
-			c.cfg.Logger.Warn("cannot include a command's archived results in the backup", "command", cmd.ID, "err", err)
+			w.cfg.Logger.Warn("cannot include a command's archived results in the backup", "command", cmd.ID, "err", err)
 		}
 		return rows
 	})

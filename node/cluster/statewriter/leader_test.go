@@ -1,6 +1,6 @@
 package statewriter
 
-// This file has a leader for tests: a Control with a real state machine and a real Raft log, whose
+// This file has a leader for tests: a Writer with a real state machine and a real Raft log, whose
 // only voter it is at first. Use it inside synctest.Test, where sleeping advances fleet time.
 
 import (

@@ -475,7 +475,7 @@ func TestEveryLeaderCheckIsListed(t *testing.T) {
 		}
 	}
 
-	declaration := regexp.MustCompile(`(?m)^func (?:\(c \*Control\) )?((?:check|authorize|refuse)\w+)\(`)
+	declaration := regexp.MustCompile(`(?m)^func (?:\(c \*Writer\) )?((?:check|authorize|refuse)\w+)\(`)
 	files, err := filepath.Glob("*.go")
 	testcheck.NoError(t, err)
 	for _, file := range files {

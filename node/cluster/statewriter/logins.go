@@ -17,23 +17,23 @@ import (
 )
 
 // Login commits a login that k voters have signed.
-func (c *Control) Login(ctx context.Context, e *entry.Login) error {
+func (w *Writer) Login(ctx context.Context, e *entry.Login) error {
 	body, err := entry.Encode(e)
 	if err != nil {
 		return err
 	}
-	_, err = c.route(ctx, opLogin, body, nil)
+	_, err = w.route(ctx, opLogin, body, nil)
 	return err
 }
 
-func (c *Control) login(ctx context.Context, body []byte) ([]byte, error) {
+func (w *Writer) login(ctx context.Context, body []byte) ([]byte, error) {
 	decoded, err := entry.Decode(body)
 	e, ok := decoded.(*entry.Login)
 	if err != nil || !ok {
 		return nil, errors.Join(fleet.Errorf(fleet.Invalid, "the request is not a login"), err)
 	}
-	e.Stamp = c.cfg.Now().UnixNano()
-	_, err = c.propose(ctx, e)
+	e.Stamp = w.cfg.Now().UnixNano()
+	_, err = w.propose(ctx, e)
 	return nil, err
 }
 

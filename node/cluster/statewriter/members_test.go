@@ -35,7 +35,7 @@ func newNetwork() *network { return &network{raft: memnet.New(1)} }
 
 // A member is a voter or an eligible host.
 type member struct {
-	*Control
+	*Writer
 	disconnect func() // makes it unreachable, without handing over its leadership
 
 	// forwarded handles the requests of other members. A test can replace it.
@@ -49,7 +49,7 @@ func (n *network) start(t *testing.T, name string) *member {
 	fsm := raftfsm.New(fleet.IDOf(keyOf("root").Public()))
 	client := n.rpc.Client(t, identity.Peer{Node: self, Role: fleet.RoleQuorum})
 
-	m := &member{Control: New(Config{
+	m := &member{Writer: New(Config{
 		Self:        self,
 		Quorum:      n.openQuorum(t, self, fsm, client),
 		FSM:         fsm,

@@ -8,11 +8,11 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-func (c *Control) renameNode(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) renameNode(ctx context.Context, body, proof []byte) ([]byte, error) {
 	if _, err := entry.ParseRenameNode(body); err != nil {
 		return nil, err
 	}
-	if _, err := c.propose(ctx, &entry.RenameNode{Authority: c.newAuthority(body, proof)}); err != nil {
+	if _, err := w.propose(ctx, &entry.RenameNode{Authority: w.newAuthority(body, proof)}); err != nil {
 		return nil, err
 	}
 	return json.Marshal(fleet.RenameNodeResult{})

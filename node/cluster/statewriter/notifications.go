@@ -18,9 +18,9 @@ import (
 )
 
 // checkNotification rejects a notification that could not send now, before it is stored.
-func (c *Control) checkNotification(item *entry.DefineItemV1, content, proof []byte) error {
-	store := c.cfg.FSM.Store().Snapshot()
-	owner, err := c.ownerOf(store.View, policy.DefineNotification, item, proof)
+func (w *Writer) checkNotification(item *entry.DefineItemV1, content, proof []byte) error {
+	store := w.cfg.FSM.Store().Snapshot()
+	owner, err := w.ownerOf(store.View, policy.DefineNotification, item, proof)
 	if err != nil {
 		return err
 	}
@@ -158,21 +158,21 @@ func readableSpelling(v state.View, may *policy.Permissions, name string) (strin
 }
 
 // checkNotificationLevel rejects events and sinks that require a higher feature level, because
-// older voters could not read them. ErrPatchLevel names only a release, so several levels share it.
+// older voters could not read them.
 func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
 	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
-	if level < entry.PatchLevel && patchEvents {
-		return window.InField("On", entry.ErrPatchLevel)
+	if level < entry.Level6 && patchEvents {
+		return window.InField("On", entry.ErrNeedsLevel6)
 	}
-	if level < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
-		return window.InField("On", entry.ErrPatchLevel)
+	if level < entry.Level6 && slices.Contains(n.On, notification.Heartbeat) {
+		return window.InField("On", entry.ErrNeedsLevel6)
 	}
-	if level < entry.DataSyncLevel && entry.NeedsDataSyncLevel(content) {
+	if level < entry.Level7 && entry.NamesDataSync(content) {
 		return fleet.Errorf(fleet.Conflict, "copying the inventory requires release 0.5.0 on all voters").
 			WithHint("upgrade them: fleet upgrade --help")
 	}
-	if level < entry.SinkLevel && entry.NeedsSinkLevel(content) {
-		return entry.ErrPatchLevel
+	if level < entry.Level6 && entry.NamesSinkFields(content) {
+		return entry.ErrNeedsLevel6
 	}
 	return nil
 }

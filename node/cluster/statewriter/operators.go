@@ -9,60 +9,60 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-func (c *Control) createOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) createOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseCreateOperator(body)
 	if err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.CreateOperator{Authority: c.newAuthority(body, proof)})
+	return w.proposeOperator(ctx, req.May, &entry.CreateOperator{Authority: w.newAuthority(body, proof)})
 }
 
 // Appoint commits an operator appointment signed by the root key, through the leader.
-func (c *Control) Appoint(ctx context.Context, body, proof []byte) ([]byte, error) {
-	return c.route(ctx, opAppoint, body, proof)
+func (w *Writer) Appoint(ctx context.Context, body, proof []byte) ([]byte, error) {
+	return w.route(ctx, opAppoint, body, proof)
 }
 
-func (c *Control) appointOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) appointOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseCreateOperator(body)
 	if err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.AppointOperator{Authority: c.newAuthority(body, proof)})
+	return w.proposeOperator(ctx, req.May, &entry.AppointOperator{Authority: w.newAuthority(body, proof)})
 }
 
-func (c *Control) putOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) putOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParsePutOperator(body)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.requireLevelIf(ctx, entry.RoleLevel, entry.NeedsRoleLevel, body); err != nil {
+	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
 		return nil, err
 	}
-	return c.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: c.newAuthority(body, proof)})
+	return w.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: w.newAuthority(body, proof)})
 }
 
 // proposeOperator proposes an entry that sets an operator's permissions.
-func (c *Control) proposeOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
+func (w *Writer) proposeOperator(ctx context.Context, may []string, body entry.Body) ([]byte, error) {
 	if err := checkGrantable(may); err != nil {
 		return nil, err
 	}
-	o, err := proposeAs[*fleet.Operator](ctx, c, body)
+	o, err := proposeAs[*fleet.Operator](ctx, w, body)
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("operator permissions set", "operator", o.Name, "may", o.May, "roles", o.Roles, "by", body.Kind())
+	w.cfg.Logger.Info("operator permissions set", "operator", o.Name, "may", o.May, "roles", o.Roles, "by", body.Kind())
 	return json.Marshal(fleet.CreateOperatorResult{Operator: OperatorView(o)})
 }
 
-func (c *Control) deleteOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) deleteOperator(ctx context.Context, body, proof []byte) ([]byte, error) {
 	if _, err := entry.ParseDeleteOperator(body); err != nil {
 		return nil, err
 	}
-	name, err := proposeAs[fleet.OperatorName](ctx, c, &entry.DeleteOperator{Authority: c.newAuthority(body, proof)})
+	name, err := proposeAs[fleet.OperatorName](ctx, w, &entry.DeleteOperator{Authority: w.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("operator revoked", "operator", name)
+	w.cfg.Logger.Info("operator revoked", "operator", name)
 	return json.Marshal(fleet.DeleteOperatorResult{})
 }
 

@@ -10,19 +10,19 @@ import (
 )
 
 // Presence merges the heartbeats that the reachable voters have received.
-func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
-		c.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
+		w.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
 	}
 
 	var others []*rpc.PresenceResponse
 	var asked sync.WaitGroup
-	asked.Go(func() { others = askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) })
+	asked.Go(func() { others = askOthers(ctx, w, idsOf(servers), rpc.MethodPresence) })
 
 	// Merge this voter's heartbeats while the calls are in flight.
 	var all presence.Merger
-	all.Add(c.cfg.Self, c.cfg.Presence())
+	all.Add(w.cfg.Self, w.cfg.Presence())
 
 	asked.Wait()
 	for i, resp := range others {

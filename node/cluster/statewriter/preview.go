@@ -22,9 +22,9 @@ var previewable = []string{
 
 // Preview runs the handlers of changes on a copy of this voter's state, for a principal whom the
 // caller has authenticated. If a change is rejected, after has only the earlier ones.
-func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
+func (w *Writer) Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
 	changes []fleet.ProposedChange) (before, after *state.Store, _ error) {
-	draft := c.newDraft()
+	draft := w.newDraft()
 	after = draft.cfg.FSM.Store() // changes as the handlers run
 	before = after.Snapshot()
 
@@ -43,7 +43,7 @@ func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.
 			Operator:  by,
 			Key:       key,
 			Operation: change.Operation,
-			NotAfter:  c.cfg.Now().UnixNano(),
+			NotAfter:  w.cfg.Now().UnixNano(),
 		}
 		rand.Read(proof.Nonce[:])
 		if err := draft.previewChange(ctx, change, throwaway, proof); err != nil {
@@ -53,19 +53,19 @@ func (c *Control) Preview(ctx context.Context, by fleet.OperatorName, key fleet.
 	return before, after, nil
 }
 
-// newDraft returns a Control whose handlers change only a private copy of the state.
-func (c *Control) newDraft() *Control {
-	draft := &Control{cfg: c.cfg, membership: make(chan struct{}, 1)}
-	draft.cfg.FSM = c.cfg.FSM.Draft()
+// newDraft returns a Writer whose handlers change only a private copy of the state.
+func (w *Writer) newDraft() *Writer {
+	draft := &Writer{cfg: w.cfg, membership: make(chan struct{}, 1)}
+	draft.cfg.FSM = w.cfg.FSM.Draft()
 	draft.cfg.Logger = slog.New(slog.DiscardHandler)
 	return draft
 }
 
 // previewChange runs the handler of one change. c must have a draft state.
-func (c *Control) previewChange(ctx context.Context, change fleet.ProposedChange, key identity.PrivateKey,
+func (w *Writer) previewChange(ctx context.Context, change fleet.ProposedChange, key identity.PrivateKey,
 	unsigned identity.Proof) error {
 	if t, err := definition.ByOperation(change.Operation); err == nil {
-		_, err = c.define(ctx, t, change.Body, identity.SignProof(key, unsigned))
+		_, err = w.define(ctx, t, change.Body, identity.SignProof(key, unsigned))
 		return err
 	}
 	if !slices.Contains(previewable, change.Operation) {
@@ -73,10 +73,10 @@ func (c *Control) previewChange(ctx context.Context, change fleet.ProposedChange
 	}
 
 	proof := identity.SignProof(key, unsigned)
-	if err := c.authenticate(change.Operation, change.Body, proof); err != nil {
+	if err := w.authenticate(change.Operation, change.Body, proof); err != nil {
 		return err
 	}
 	mutation := mutations[change.Operation]
-	_, err := mutation(c, ctx, change.Body, proof)
+	_, err := mutation(w, ctx, change.Body, proof)
 	return err
 }

@@ -32,27 +32,27 @@ type programs struct {
 }
 
 // HasProgram reports whether this host stores a binary.
-func (c *Control) HasProgram(d fleet.Digest) bool { return c.cfg.Blobs.Has(d) }
+func (w *Writer) HasProgram(d fleet.Digest) bool { return w.cfg.Blobs.Has(d) }
 
 // KeepProgram stores an uploaded binary if it matches d and size, and replicates it until two
 // voters have it, or all if there are fewer.
-func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error) {
-	if err := c.storeProgram(d, size, body); err != nil {
+func (w *Writer) KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error) {
+	if err := w.storeProgram(d, size, body); err != nil {
 		return 0, err
 	}
 
-	return c.replicateProgram(ctx, d, size)
+	return w.replicateProgram(ctx, d, size)
 }
 
 // replicateProgram copies a stored binary to other voters until enough have it, and returns how
 // many do. If all the others reject its size, it also removes this host's copy.
-func (c *Control) replicateProgram(ctx context.Context, d fleet.Digest, size int64) (copies int, _ error) {
-	voters, err := c.currentVoters()
+func (w *Writer) replicateProgram(ctx context.Context, d fleet.Digest, size int64) (copies int, _ error) {
+	voters, err := w.currentVoters()
 	if err != nil {
 		return 0, err
 	}
 	required := min(programCopies, len(voters))
-	if slices.Contains(voters, c.cfg.Self) {
+	if slices.Contains(voters, w.cfg.Self) {
 		copies++
 	}
 
@@ -62,19 +62,19 @@ func (c *Control) replicateProgram(ctx context.Context, d fleet.Digest, size int
 		if copies >= required {
 			break
 		}
-		if v == c.cfg.Self {
+		if v == w.cfg.Self {
 			continue
 		}
 
 		copyCtx, cancel := context.WithTimeout(ctx, copyGrace+fleet.BinaryTime(size))
-		err := c.cfg.Spread(copyCtx, v, d)
+		err := w.cfg.Spread(copyCtx, v, d)
 		cancel()
 		if err != nil {
 			// Release 0.2.0 reports a size over its limit as Invalid.
 			if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
 				rejected++
 			}
-			failures = append(failures, fmt.Errorf("%s: %w", c.cfg.FSM.Store().NodeName(v), err))
+			failures = append(failures, fmt.Errorf("%s: %w", w.cfg.FSM.Store().NodeName(v), err))
 			continue
 		}
 		copies++
@@ -85,7 +85,7 @@ func (c *Control) replicateProgram(ctx context.Context, d fleet.Digest, size int
 
 	if rejected == len(failures) {
 		// Retrying cannot help. A copy left here would make the next attempt skip the upload.
-		failures = append(failures, c.removeProgram(d))
+		failures = append(failures, w.removeProgram(d))
 		return 0, fleet.Errorf(fleet.TooLarge, "no second voter can store the binary: %w", errors.Join(failures...)).
 			WithHint(noRoomHint)
 	}
@@ -95,36 +95,36 @@ func (c *Control) replicateProgram(ctx context.Context, d fleet.Digest, size int
 
 // storeProgram stores an upload. It drains the body even if the binary is already stored,
 // because the client keeps sending.
-func (c *Control) storeProgram(d fleet.Digest, size int64, body io.Reader) error {
-	if c.cfg.Blobs.Has(d) {
-		c.pinProgram(d)
+func (w *Writer) storeProgram(d fleet.Digest, size int64, body io.Reader) error {
+	if w.cfg.Blobs.Has(d) {
+		w.pinProgram(d)
 		_, err := io.Copy(io.Discard, body)
 		return uploadError(err)
 	}
 
 	// Check this before any output is evicted to make room.
-	if !c.cfg.Blobs.Fits(size, false) {
-		self := c.cfg.FSM.Store().NodeName(c.cfg.Self)
+	if !w.cfg.Blobs.Fits(size, false) {
+		self := w.cfg.FSM.Store().NodeName(w.cfg.Self)
 		return fleet.Errorf(fleet.TooLarge, "voter %s has no room for a binary of %d bytes", self, size).WithHint(noRoomHint)
 	}
 
-	w, err := c.cfg.Blobs.Create(size)
+	file, err := w.cfg.Blobs.Create(size)
 	if err != nil {
 		return err
 	}
-	n, err := io.Copy(w, body)
+	n, err := io.Copy(file, body)
 	if err != nil {
-		return errors.Join(uploadError(err), w.Abort())
+		return errors.Join(uploadError(err), file.Abort())
 	}
-	if n != size || w.Digest() != d {
-		err := fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
-		return errors.Join(err, w.Abort())
+	if n != size || file.Digest() != d {
+		err := fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", file.Digest(), n, d, size)
+		return errors.Join(err, file.Abort())
 	}
 
-	if _, err := w.Commit(); err != nil {
+	if _, err := file.Commit(); err != nil {
 		return err
 	}
-	c.pinProgram(d)
+	w.pinProgram(d)
 	return nil
 }
 
@@ -135,17 +135,17 @@ func uploadError(err error) error {
 	return nil
 }
 
-func (c *Control) removeProgram(d fleet.Digest) error {
-	p := &c.programs
+func (w *Writer) removeProgram(d fleet.Digest) error {
+	p := &w.programs
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pinned = slices.DeleteFunc(p.pinned, func(pinned fleet.Digest) bool { return pinned == d })
-	return c.cfg.Blobs.Remove(d)
+	return w.cfg.Blobs.Remove(d)
 }
 
 // pinProgram protects a binary from eviction until maxPrograms newer ones are uploaded.
-func (c *Control) pinProgram(d fleet.Digest) {
-	p := &c.programs
+func (w *Writer) pinProgram(d fleet.Digest) {
+	p := &w.programs
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -155,12 +155,12 @@ func (c *Control) pinProgram(d fleet.Digest) {
 		return
 	}
 
-	if !c.cfg.Blobs.Pin(d) {
+	if !w.cfg.Blobs.Pin(d) {
 		return // just evicted; it is uploaded again when found missing
 	}
 	p.pinned = append(p.pinned, d)
 	if len(p.pinned) > maxPrograms {
-		c.cfg.Blobs.Unpin(p.pinned[0])
+		w.cfg.Blobs.Unpin(p.pinned[0])
 		p.pinned = slices.Delete(p.pinned, 0, 1)
 	}
 }

@@ -18,7 +18,7 @@ func TestAllBinariesOfAnUpgradeStayPinned(t *testing.T) {
 	blobs, err := blob.Open(t.TempDir(), budget)
 	testcheck.NoError(t, err)
 	t.Cleanup(func() { testcheck.NoError(t, blobs.Close()) })
-	c := &Control{cfg: Config{Blobs: blobs}}
+	c := &Writer{cfg: Config{Blobs: blobs}}
 
 	// The first binary is left over from an earlier upgrade.
 	var binaries []fleet.Digest

@@ -14,23 +14,23 @@ import (
 )
 
 // authenticate checks the proof and permission as Apply would, to avoid wasting a log entry.
-func (c *Control) authenticate(operation string, body, proof []byte) error {
+func (w *Writer) authenticate(operation string, body, proof []byte) error {
 	p, err := identity.ParseProof(proof)
 	if err != nil {
 		return err
 	}
-	store := c.cfg.FSM.Store()
+	store := w.cfg.FSM.Store()
 	operator, err := store.Principal(p.Operator, p.Key)
 	if err != nil {
 		return err
 	}
 
 	// A preview has no real signature. Its caller has already authenticated the operator.
-	if !c.cfg.FSM.IsDraft() {
-		if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), c.cfg.Now()); err != nil {
+	if !w.cfg.FSM.IsDraft() {
+		if err := VerifyProof(p, store.Fleet().ID, operator, operation, fleet.Sum(body), w.cfg.Now()); err != nil {
 			return err
 		}
-		if err := store.TimeResets().CheckProof(&p.Proof, c.cfg.Now().UnixNano()); err != nil {
+		if err := store.TimeResets().CheckProof(&p.Proof, w.cfg.Now().UnixNano()); err != nil {
 			return err
 		}
 	}
@@ -38,12 +38,12 @@ func (c *Control) authenticate(operation string, body, proof []byte) error {
 }
 
 // signer returns the principal whose proof authenticate has accepted.
-func (c *Control) signer(proof []byte) (*fleet.Operator, error) {
+func (w *Writer) signer(proof []byte) (*fleet.Operator, error) {
 	p, err := identity.ParseProof(proof)
 	if err != nil {
 		return nil, err
 	}
-	return c.cfg.FSM.Store().Principal(p.Operator, p.Key)
+	return w.cfg.FSM.Store().Principal(p.Operator, p.Key)
 }
 
 // VerifyProof checks that a proof was signed by one of the operator's keys, for this fleet,

@@ -18,28 +18,28 @@ import (
 
 // propose commits a signed entry and returns Apply's result. It first does a dry run, so that
 // rejected requests do not use a log entry.
-func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
-	c.addSource(ctx, body)
+func (w *Writer) propose(ctx context.Context, body entry.Body) (any, error) {
+	w.addSource(ctx, body)
 	log, err := entry.Encode(body)
 	if err != nil {
 		return nil, err
 	}
-	if c.cfg.FSM.IsDraft() {
-		return c.cfg.FSM.ApplyDraft(body)
+	if w.cfg.FSM.IsDraft() {
+		return w.cfg.FSM.ApplyDraft(body)
 	}
 
-	if err := c.checkLeaderClock(body); err != nil {
+	if err := w.checkLeaderClock(body); err != nil {
 		return nil, err
 	}
-	if err := c.requireLevel(ctx, body.Kind().Level()); err != nil {
-		return nil, err
-	}
-
-	if _, err := c.dryRun(ctx, body); err != nil {
+	if err := w.requireLevel(ctx, body.Kind().Level()); err != nil {
 		return nil, err
 	}
 
-	a, err := c.commitWithFailpoints(ctx, body, log)
+	if _, err := w.dryRun(ctx, body); err != nil {
+		return nil, err
+	}
+
+	a, err := w.commitWithFailpoints(ctx, body, log)
 	if err != nil {
 		return nil, err
 	}
@@ -47,30 +47,30 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 }
 
 // dryRun returns what Apply would return for an entry.
-func (c *Control) dryRun(ctx context.Context, body entry.Body) (any, error) {
-	a := c.cfg.FSM.Try(body)
-	if a.Err == nil || c.cfg.FSM.IsDraft() { // a draft has no log to catch up with
+func (w *Writer) dryRun(ctx context.Context, body entry.Body) (any, error) {
+	a := w.cfg.FSM.Try(body)
+	if a.Err == nil || w.cfg.FSM.IsDraft() { // a draft has no log to catch up with
 		return a.Value, a.Err
 	}
 
 	// A rejection such as "target not found" is a read, and must reflect every acknowledged write.
 	// A leader that was paused may not know what a newer leader has committed.
-	index, err := c.cfg.Quorum.ReadIndex(ctx)
+	index, err := w.cfg.Quorum.ReadIndex(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.cfg.FSM.WaitApplied(ctx, index); err != nil {
+	if err := w.cfg.FSM.WaitApplied(ctx, index); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
 	}
 
-	a = c.cfg.FSM.Try(body)
+	a = w.cfg.FSM.Try(body)
 	return a.Value, a.Err
 }
 
 // resolveCommand returns the command that Apply would create, with its targets. After an error,
 // the caller must not propose the entry: the state may change so that Apply accepts it unchecked.
-func (c *Control) resolveCommand(ctx context.Context, e *entry.SendCommand) (*fleet.Command, error) {
-	value, err := c.dryRun(ctx, e)
+func (w *Writer) resolveCommand(ctx context.Context, e *entry.SendCommand) (*fleet.Command, error) {
+	value, err := w.dryRun(ctx, e)
 	if err != nil {
 		return nil, err
 	}
@@ -83,17 +83,17 @@ func (c *Control) resolveCommand(ctx context.Context, e *entry.SendCommand) (*fl
 
 // Propose commits the leader's own entries (results, mints, expirations), which need no
 // operator signature.
-func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
+func (w *Writer) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, error) {
 	if err := body.Check(); err != nil {
 		return raftfsm.Answer{}, err
 	}
-	if err := c.cfg.Clock(); err != nil {
+	if err := w.cfg.Clock(); err != nil {
 		return raftfsm.Answer{}, err
 	}
 
 	// requireLevel itself proposes the Features entry.
 	if kind := body.Kind(); kind != entry.KindFeatures {
-		if err := c.requireLevel(ctx, kind.Level()); err != nil {
+		if err := w.requireLevel(ctx, kind.Level()); err != nil {
 			return raftfsm.Answer{}, err
 		}
 	}
@@ -102,22 +102,22 @@ func (c *Control) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer,
 	if err != nil {
 		return raftfsm.Answer{}, err
 	}
-	return c.commitWithFailpoints(ctx, body, log)
+	return w.commitWithFailpoints(ctx, body, log)
 }
 
 // commit appends an entry to the log, waits until it is committed, and returns the state
 // machine's result. All proposals in this package go through it.
-func (c *Control) commit(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
-	return c.cfg.Quorum.ProposeIf(ctx, log, c.finalCheck(ctx, body))
+func (w *Writer) commit(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
+	return w.cfg.Quorum.ProposeIf(ctx, log, w.finalCheck(ctx, body))
 }
 
 // commitWithFailpoints is like commit, but calls the test hook before and after.
-func (c *Control) commitWithFailpoints(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
+func (w *Writer) commitWithFailpoints(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
 	command, at := pointsOf(body)
-	c.cfg.At.Reach(at.before, command)
-	a, err := c.commit(ctx, body, log)
+	w.cfg.At.Reach(at.before, command)
+	a, err := w.commit(ctx, body, log)
 	if err == nil {
-		c.cfg.At.Reach(at.after, command)
+		w.cfg.At.Reach(at.after, command)
 	}
 	return a, err
 }

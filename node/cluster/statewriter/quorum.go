@@ -35,9 +35,9 @@ import (
 // Candidate fetches a host's request to become a voter. The host generates quorum and issuing
 // keys if it has none. With newIssuer, it generates a new issuing key in addition to the
 // current one. The result also has the warnings about making that host a voter.
-func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) (*fleet.GetCandidateResult, error) {
+func (w *Writer) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) (*fleet.GetCandidateResult, error) {
 	const allowStale = false
-	store, err := c.Read(ctx, allowStale)
+	store, err := w.Read(ctx, allowStale)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 		return nil, fleet.Errorf(fleet.NotFound, "host %s not found", node)
 	}
 
-	resp, err := rpc.MethodCandidate.Call(ctx, c.cfg.RPC, rpc.Agent(node), &rpc.CandidateRequest{NewIssuer: newIssuer})
+	resp, err := rpc.MethodCandidate.Call(ctx, w.cfg.RPC, rpc.Agent(node), &rpc.CandidateRequest{NewIssuer: newIssuer})
 	if fleet.KindOf(err) == fleet.Conflict { // the host answered
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 			WithHint("upgrade fleet on %s, then try again", n.Name)
 	}
 
-	warnings := c.CandidateWarnings(ctx, node)
+	warnings := w.CandidateWarnings(ctx, node)
 	if resp.System != "" && resp.System != "linux" {
 		warnings = append(warnings, warning.VoterNotLinux.With(n.Name))
 	}
@@ -76,8 +76,8 @@ func (c *Control) Candidate(ctx context.Context, node fleet.NodeID, newIssuer bo
 // Each step is idempotent, so a failed request can be retried. The voters do not change until
 // the new trust.json is committed, which requires every candidate to have its certificates and
 // the log, and enough of the future voters to be reachable.
-func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error) {
-	done, err := c.lockMembership(ctx)
+func (w *Writer) changeQuorum(ctx context.Context, body []byte) ([]byte, error) {
+	done, err := w.lockMembership(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -87,64 +87,64 @@ func (c *Control) changeQuorum(ctx context.Context, body []byte) ([]byte, error)
 	if err := wire.StrictJSON(body, &req); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
-	store := c.cfg.FSM.Store()
-	next, err := c.nextTrust(store, req.Trust, req.After)
+	store := w.cfg.FSM.Store()
+	next, err := w.nextTrust(store, req.Trust, req.After)
 	if err != nil {
 		return nil, err
 	}
 	if next.Succession != nil { // older voters would reject the entry
-		if err := c.requireLevel(ctx, entry.RecoveryLevel); err != nil {
+		if err := w.requireLevel(ctx, entry.Level6); err != nil {
 			return nil, err
 		}
 	}
-	if err := c.checkRemovals(next, req.Remove); err != nil {
+	if err := w.checkRemovals(next, req.Remove); err != nil {
 		return nil, err
 	}
 
 	changesTrust := len(req.Trust) > 0
 	if changesTrust {
 		// Transfer leadership first, so that an outgoing leader writes none of the change to the log.
-		if err := c.handOver(ctx, next); err != nil {
+		if err := w.handOver(ctx, next); err != nil {
 			return nil, err
 		}
-		if err := c.requireOpenPorts(ctx, next); err != nil {
+		if err := w.requireOpenPorts(ctx, next); err != nil {
 			return nil, err
 		}
-		if err := c.checkMajority(ctx, next, req.Candidates, req.Force); err != nil {
+		if err := w.checkMajority(ctx, next, req.Candidates, req.Force); err != nil {
 			return nil, err
 		}
 	}
 
 	for _, cand := range req.Candidates {
-		if err := c.admit(ctx, store, cand); err != nil {
+		if err := w.admit(ctx, store, cand); err != nil {
 			return nil, err
 		}
 	}
 	var lost []*state.Execution
 	if changesTrust {
-		lost, err = c.promote(ctx, store, next)
+		lost, err = w.promote(ctx, store, next)
 		if err != nil {
 			return nil, err
 		}
 	}
 
 	for _, id := range req.Remove {
-		if err := c.cfg.Quorum.RemoveServer(ctx, id); err != nil {
-			return nil, fmt.Errorf("remove %s from the quorum: %w", c.cfg.FSM.Store().NodeName(id), err)
+		if err := w.cfg.Quorum.RemoveServer(ctx, id); err != nil {
+			return nil, fmt.Errorf("remove %s from the quorum: %w", w.cfg.FSM.Store().NodeName(id), err)
 		}
 	}
-	return c.changeQuorumResult(lost)
+	return w.changeQuorumResult(lost)
 }
 
 // changeQuorumResult encodes the current quorum as the response to ChangeQuorum. lost are the executions
 // that the change has ended.
-func (c *Control) changeQuorumResult(lost []*state.Execution) ([]byte, error) {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) changeQuorumResult(lost []*state.Execution) ([]byte, error) {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
 	}
 
-	result := fleet.ChangeQuorumResult{TrustVersion: c.cfg.FSM.Store().Trust().Version}
+	result := fleet.ChangeQuorumResult{TrustVersion: w.cfg.FSM.Store().Trust().Version}
 	for _, s := range servers {
 		if s.Voter {
 			result.Voters = append(result.Voters, s.ID)
@@ -168,12 +168,12 @@ func (c *Control) changeQuorumResult(lost []*state.Execution) ([]byte, error) {
 // lockMembership acquires the lock for quorum changes; done releases it. It waits instead of
 // failing at once, because the holder is often the same request, whose caller lost its
 // connection, or Reconcile on a leader that was elected during that request.
-func (c *Control) lockMembership(ctx context.Context) (done func(), _ error) {
+func (w *Writer) lockMembership(ctx context.Context) (done func(), _ error) {
 	ctx, cancel := context.WithTimeout(ctx, membershipWait)
 	defer cancel()
 	select {
-	case c.membership <- struct{}{}:
-		return func() { <-c.membership }, nil
+	case w.membership <- struct{}{}:
+		return func() { <-w.membership }, nil
 	case <-ctx.Done():
 		return nil, fleet.Errorf(fleet.Conflict, "another quorum change is in progress").
 			WithHint("wait for it to finish; check with: fleet quorum ls")
@@ -183,7 +183,7 @@ func (c *Control) lockMembership(ctx context.Context) (done func(), _ error) {
 // nextTrust parses the request's trust.json, which must be newer than the committed one or, on
 // a retry, identical. If raw is empty, it returns the committed one. after is the version that
 // raw is based on, or 0 if unknown.
-func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*identity.Trust, error) {
+func (w *Writer) nextTrust(store *state.Store, raw []byte, after uint32) (*identity.Trust, error) {
 	current := store.Trust()
 	if current == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the fleet is not initialized yet")
@@ -219,28 +219,28 @@ func (c *Control) nextTrust(store *state.Store, raw []byte, after uint32) (*iden
 }
 
 // checkRemovals rejects the removal of a current or future voter.
-func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) error {
-	voters, err := c.currentVoters()
+func (w *Writer) checkRemovals(next *identity.Trust, remove []fleet.NodeID) error {
+	voters, err := w.currentVoters()
 	if err != nil {
 		return err
 	}
 	for _, id := range remove {
 		if next.HasVoter(id) || slices.Contains(voters, id) {
 			return fleet.Errorf(fleet.Invalid, "%s is a voter: removing it requires a trust.json that does not list it",
-				c.cfg.FSM.Store().NodeName(id))
+				w.cfg.FSM.Store().NodeName(id))
 		}
 	}
 	return nil
 }
 
 // admit installs a candidate's certificates and adds it to Raft as a non-voter.
-func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewVoter) error {
+func (w *Writer) admit(ctx context.Context, store *state.Store, cand fleet.NewVoter) error {
 	n := store.Node(cand.InstanceId)
 	if n == nil {
 		return fleet.Errorf(fleet.NotFound, "host %s not found", cand.InstanceId)
 	}
 
-	_, err := rpc.MethodInstallQuorum.Call(ctx, c.cfg.RPC, rpc.Agent(n.ID), &rpc.InstallQuorumRequest{
+	_, err := rpc.MethodInstallQuorum.Call(ctx, w.cfg.RPC, rpc.Agent(n.ID), &rpc.InstallQuorumRequest{
 		QuorumCert: cand.QuorumCertificate,
 		IssuerCert: cand.IssuerCertificate,
 		Trust:      store.Trust().Raw(),
@@ -248,30 +248,30 @@ func (c *Control) admit(ctx context.Context, store *state.Store, cand fleet.NewV
 	if err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not accept its quorum certificate: %w", n.Name, n.Address, err)
 	}
-	key, err := c.keyToRecord(cand)
+	key, err := w.keyToRecord(cand)
 	if err != nil {
 		return err
 	}
-	if err := c.cfg.Quorum.AddNonvoter(ctx, n.ID, key); err != nil {
+	if err := w.cfg.Quorum.AddNonvoter(ctx, n.ID, key); err != nil {
 		return fmt.Errorf("replicate the log to %s: %w", n.Name, err)
 	}
-	c.cfg.Logger.Info("installed quorum certificates on a host", "peer", n.ID)
+	w.cfg.Logger.Info("installed quorum certificates on a host", "peer", n.ID)
 
 	// A new member gets its state from the leader alone, so it must confirm that state with the voters.
 	// That is unnecessary if one voter's signature is enough (K is 1), or if the host already votes.
 	if trust := store.Trust(); trust.K == 1 || trust.HasVoter(n.ID) {
 		return nil
 	}
-	return c.commitMarks(ctx, store)
+	return w.commitMarks(ctx, store)
 }
 
 // commitMarks commits a Marks entry, at which a new quorum member compares its state with the voters'.
-func (c *Control) commitMarks(ctx context.Context, store *state.Store) error {
-	marks, err := c.cfg.Quorum.Marks()
+func (w *Writer) commitMarks(ctx context.Context, store *state.Store) error {
+	marks, err := w.cfg.Quorum.Marks()
 	if err != nil {
 		return err
 	}
-	if err := c.requireLevel(ctx, entry.KindMarks.Level()); err != nil {
+	if err := w.requireLevel(ctx, entry.KindMarks.Level()); err != nil {
 		return err
 	}
 
@@ -281,40 +281,40 @@ func (c *Control) commitMarks(ctx context.Context, store *state.Store) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.commit(ctx, body, log)
+	_, err = w.commit(ctx, body, log)
 	return err
 }
 
 // promote commits the new trust.json and updates Raft's voters to match. It returns the executions that
 // this ends.
-func (c *Control) promote(ctx context.Context, store *state.Store, next *identity.Trust) (lost []*state.Execution, err error) {
-	if err := c.awaitNewVoters(ctx, next); err != nil {
+func (w *Writer) promote(ctx context.Context, store *state.Store, next *identity.Trust) (lost []*state.Execution, err error) {
+	if err := w.awaitNewVoters(ctx, next); err != nil {
 		return nil, err
 	}
 
 	// On a retry, trust.json may already be committed.
 	if next.Version != store.Trust().Version {
-		if err := c.copyLeavingVoterFiles(ctx, store.Trust(), next); err != nil {
+		if err := w.copyLeavingVoterFiles(ctx, store.Trust(), next); err != nil {
 			return nil, err
 		}
 
 		// Once this is committed, Reconcile finishes the change even if the caller disconnects or this
 		// leader fails.
 		commit := func() error {
-			_, err := c.propose(ctx, &entry.Trust{Stamp: c.cfg.Now().UnixNano(), Trust: next.Raw()})
+			_, err := w.propose(ctx, &entry.Trust{Stamp: w.cfg.Now().UnixNano(), Trust: next.Raw()})
 			return err
 		}
-		lost, err = c.cfg.HandOverRuns(ctx, next, commit)
+		lost, err = w.cfg.HandOverRuns(ctx, next, commit)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return lost, c.syncVoters(ctx, next)
+	return lost, w.syncVoters(ctx, next)
 }
 
 // awaitNewVoters waits until the voters that next adds have the log.
-func (c *Control) awaitNewVoters(ctx context.Context, next *identity.Trust) error {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) awaitNewVoters(ctx context.Context, next *identity.Trust) error {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return err
 	}
@@ -327,12 +327,12 @@ func (c *Control) awaitNewVoters(ctx context.Context, next *identity.Trust) erro
 		votes, known := voting[v.Node]
 		if !known {
 			return fleet.Errorf(fleet.Invalid, "the signed trust.json lists %s, which is not a voter or a candidate",
-				c.cfg.FSM.Store().NodeName(v.Node))
+				w.cfg.FSM.Store().NodeName(v.Node))
 		}
 		if votes {
 			continue // an offline voter must not block its own replacement
 		}
-		if err := c.awaitCandidate(ctx, v.Node); err != nil {
+		if err := w.awaitCandidate(ctx, v.Node); err != nil {
 			return err
 		}
 	}

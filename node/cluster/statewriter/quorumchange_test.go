@@ -190,11 +190,11 @@ func TestReconcile(t *testing.T) {
 	})
 }
 
-// Certificates do not expire, so from TrustLevel on the quorum records which key an eligible host has now.
+// Certificates do not expire, so from Level8 on the quorum records which key an eligible host has now.
 // Among several voters, a Marks entry also lets the new member confirm its state with the others.
 func TestAdmittedHostHasARecordedKey(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[uint32]fleet.PublicKey{entry.TrustLevel - 1: {}, entry.TrustLevel: keyOf("web1 quorum").Public()} {
+	for level, want := range map[uint32]fleet.PublicKey{entry.Level8 - 1: {}, entry.Level8: keyOf("web1 quorum").Public()} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLeaderAt(t, level)
 			l.addVoters()

@@ -39,29 +39,29 @@ type ServerView struct {
 }
 
 // Quorum fetches the status of every quorum member.
-func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) Quorum(ctx context.Context) (QuorumView, error) {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return QuorumView{}, err
 	}
 
 	view := QuorumView{
-		Leader:  c.cfg.Quorum.Leader(),
-		Trust:   c.cfg.FSM.Store().Trust(),
+		Leader:  w.cfg.Quorum.Leader(),
+		Trust:   w.cfg.FSM.Store().Trust(),
 		Servers: make([]ServerView, len(servers)),
 	}
 	for i, s := range servers {
-		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter, IPv4Address: c.cfg.IPv4Address(s.ID)}
-		if s.ID == c.cfg.Self {
+		view.Servers[i] = ServerView{ID: s.ID, Voter: s.Voter, IPv4Address: w.cfg.IPv4Address(s.ID)}
+		if s.ID == w.cfg.Self {
 			self := &view.Servers[i]
 			self.Reachable = true
-			self.Applied = c.cfg.FSM.Applied()
-			self.Level = c.cfg.Level()
-			self.Expires = c.cfg.Expires()
+			self.Applied = w.cfg.FSM.Applied()
+			self.Level = w.cfg.Level()
+			self.Expires = w.cfg.Expires()
 		}
 	}
 
-	for i, resp := range askOthers(ctx, c, idsOf(servers), rpc.MethodApplied) {
+	for i, resp := range askOthers(ctx, w, idsOf(servers), rpc.MethodApplied) {
 		if resp == nil {
 			continue
 		}
@@ -81,7 +81,7 @@ func (c *Control) Quorum(ctx context.Context) (QuorumView, error) {
 // askOthers calls a method on the given quorum hosts concurrently and waits at
 // most askTimeout. The responses are in the order of ids; they are nil for this
 // host and for calls that failed.
-func askOthers[Resp any](ctx context.Context, c *Control, ids []fleet.NodeID, method rpc.Op[rpc.Empty, Resp]) []*Resp {
+func askOthers[Resp any](ctx context.Context, c *Writer, ids []fleet.NodeID, method rpc.Op[rpc.Empty, Resp]) []*Resp {
 	ctx, cancel := context.WithTimeout(ctx, c.scaled(askTimeout))
 	defer cancel()
 
@@ -111,14 +111,14 @@ func idsOf(servers []quorum.Server) []fleet.NodeID {
 
 // Eligible lists the hosts that hold a quorum certificate but do not vote. It omits those that
 // trust.json already lists as voters, because Reconcile is about to promote them.
-func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) Eligible(context.Context) ([]fleet.NodeID, error) {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
 	}
 
 	var ids []fleet.NodeID
-	trust := c.cfg.FSM.Store().Trust()
+	trust := w.cfg.FSM.Store().Trust()
 	for _, s := range servers {
 		if !s.Voter && !trust.HasVoter(s.ID) {
 			ids = append(ids, s.ID)
@@ -129,16 +129,16 @@ func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 
 // cancelOnQuorumLoss returns a context that is canceled if too few voters are reachable to
 // elect a leader. Its cause names the unreachable voters.
-func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func()) {
+func (w *Writer) cancelOnQuorumLoss(ctx context.Context) (context.Context, func()) {
 	ctx, abort := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(quorumProbeDelay, func() {
-		probeCtx, cancel := context.WithTimeout(ctx, c.scaled(quorumProbeTimeout))
+		probeCtx, cancel := context.WithTimeout(ctx, w.scaled(quorumProbeTimeout))
 		defer cancel()
-		view, err := c.Quorum(probeCtx)
+		view, err := w.Quorum(probeCtx)
 		if err != nil || ctx.Err() != nil {
 			return
 		}
-		voters, reachable, unreachable := c.countVoters(view)
+		voters, reachable, unreachable := w.countVoters(view)
 		majority := voters/2 + 1
 		if reachable < majority {
 			abort(errNoMajority(voters, reachable, unreachable))
@@ -153,19 +153,19 @@ func (c *Control) cancelOnQuorumLoss(ctx context.Context) (context.Context, func
 
 // noQuorumError returns an error that names the unreachable voters, so that the operator knows what
 // to fix. ctx is the expired context of the wait for a leader.
-func (c *Control) noQuorumError(ctx context.Context, cause error) error {
+func (w *Writer) noQuorumError(ctx context.Context, cause error) error {
 	if known, ok := errors.AsType[*fleet.Error](context.Cause(ctx)); ok && known.Kind == fleet.NoQuorum {
 		return known
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.scaled(askTimeout))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.scaled(askTimeout))
 	defer cancel()
-	view, err := c.Quorum(ctx)
+	view, err := w.Quorum(ctx)
 	if err != nil {
 		return fleet.Errorf(fleet.NoQuorum, "no quorum: %w", errors.Join(cause, err))
 	}
 
-	voters, reachable, unreachable := c.countVoters(view)
+	voters, reachable, unreachable := w.countVoters(view)
 	if len(unreachable) == 0 {
 		return fleet.Errorf(fleet.NoQuorum, "the voters have not elected a leader: %w", cause).
 			WithHint("try again in a moment; if this recurs, the voters may be too far apart or too busy: raise their raft-multiplier")
@@ -174,8 +174,8 @@ func (c *Control) noQuorumError(ctx context.Context, cause error) error {
 }
 
 // countVoters counts all and reachable voters, and names the unreachable ones.
-func (c *Control) countVoters(view QuorumView) (voters, reachable int, unreachable []string) {
-	store := c.cfg.FSM.Store()
+func (w *Writer) countVoters(view QuorumView) (voters, reachable int, unreachable []string) {
+	store := w.cfg.FSM.Store()
 	for _, s := range view.Servers {
 		if !s.Voter {
 			continue

@@ -14,63 +14,63 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) removeNode(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseRemoveNode(body)
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.refuseMember(ctx, fleet.NodeID(req.InstanceId))
+	done, err := w.refuseMember(ctx, fleet.NodeID(req.InstanceId))
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 
-	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.newAuthority(body, proof)})
+	r, err := proposeAs[*fleet.Removal](ctx, w, &entry.RemoveNode{Authority: w.newAuthority(body, proof)})
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("node removed", "node", r.Node.ID, "name", r.Node.Name, "operator", r.Operator)
+	w.cfg.Logger.Info("node removed", "node", r.Node.ID, "name", r.Node.Name, "operator", r.Operator)
 	return json.Marshal(ssm.DeregisterManagedInstanceResult{})
 }
 
 // Leave commits a host's signed request to leave the fleet.
-func (c *Control) Leave(ctx context.Context, request []byte) (*fleet.Removal, error) {
-	return routeForHost[fleet.Removal](ctx, c, opLeave, request)
+func (w *Writer) Leave(ctx context.Context, request []byte) (*fleet.Removal, error) {
+	return routeForHost[fleet.Removal](ctx, w, opLeave, request)
 }
 
-func (c *Control) leave(ctx context.Context, request []byte) ([]byte, error) {
+func (w *Writer) leave(ctx context.Context, request []byte) ([]byte, error) {
 	l, err := identity.ParseLeave(request)
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.refuseMember(ctx, l.Node)
+	done, err := w.refuseMember(ctx, l.Node)
 	if err != nil {
 		return nil, err
 	}
 	defer done()
 
-	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.Leave{Stamp: c.cfg.Now().UnixNano(), Request: request})
+	r, err := proposeAs[*fleet.Removal](ctx, w, &entry.Leave{Stamp: w.cfg.Now().UnixNano(), Request: request})
 	if err != nil {
 		return nil, err
 	}
-	c.cfg.Logger.Info("node left", "node", r.Node.ID, "name", r.Node.Name)
+	w.cfg.Logger.Info("node left", "node", r.Node.ID, "name", r.Node.Name)
 	return wire.Marshal(r)
 }
 
 // refuseMember rejects the removal of a host that is in Raft's configuration. Apply does this
 // for voters, but does not know which hosts are eligible. Quorum changes are blocked until
 // done is called, so that a host cannot be removed while it is being promoted.
-func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(), err error) {
-	n := c.cfg.FSM.Store().Node(id)
+func (w *Writer) refuseMember(ctx context.Context, id fleet.NodeID) (done func(), err error) {
+	n := w.cfg.FSM.Store().Node(id)
 	if n == nil {
 		return func() {}, nil // Apply reports the unknown host
 	}
-	done, err = c.lockMembership(ctx)
+	done, err = w.lockMembership(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	servers, err := c.cfg.Quorum.Servers()
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		done()
 		return nil, err

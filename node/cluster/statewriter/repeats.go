@@ -21,15 +21,15 @@ import (
 //
 // A retry needs none of the leader's checks, and may no longer pass them. In return, the caller must not
 // propose it: the record of its nonce can expire on the way, and Apply would then take it for new.
-func (c *Control) answerToRetry(body entry.Body, proof []byte) (answer any, isRetry bool) {
+func (w *Writer) answerToRetry(body entry.Body, proof []byte) (answer any, isRetry bool) {
 	// Most requests are new, and this saves their dry run. A known nonce proves nothing, because its
 	// record may have expired or belong to another request.
 	p, err := identity.ParseProof(proof)
-	if err != nil || c.cfg.FSM.Store().Nonce(p.Key, p.Nonce) == nil {
+	if err != nil || w.cfg.FSM.Store().Nonce(p.Key, p.Nonce) == nil {
 		return nil, false
 	}
 
-	a := c.cfg.FSM.Try(body)
+	a := w.cfg.FSM.Try(body)
 	return a.Value, a.Retry
 }
 

@@ -17,7 +17,7 @@ import (
 // found by the start of its ID.
 func TestLateRepeatOfACommand(t *testing.T) {
 	key := identity.KeyFromSeed([32]byte{1})
-	c := &Control{cfg: Config{FSM: raftfsm.New(fleet.IDOf(key.Public()))}}
+	c := &Writer{cfg: Config{FSM: raftfsm.New(fleet.IDOf(key.Public()))}}
 	body, err := json.Marshal(entry.SendCommandV1{
 		DocumentName: "absent", DocumentHash: fleet.Sum(nil).String(), DocumentHashType: "Sha256",
 		InstanceIds: []string{string(fleet.NodeIDOf(key.Public()))},

@@ -12,24 +12,24 @@ import (
 )
 
 // checkRunbook rejects a runbook that some voters cannot read.
-func (c *Control) checkRunbook(ctx context.Context, content []byte) error {
+func (w *Writer) checkRunbook(ctx context.Context, content []byte) error {
 	book, err := runbook.Parse(content)
 	if err != nil {
 		return err
 	}
 	if book.HasNewCalls() {
-		return c.requireLevel(ctx, entry.RunbookCallsLevel)
+		return w.requireLevel(ctx, entry.Level7)
 	}
 	if !book.Extended {
 		return nil
 	}
-	return c.requireLevel(ctx, entry.RunbookLevel)
+	return w.requireLevel(ctx, entry.Level6)
 }
 
 // checkRunbookRemoval rejects the removal of a runbook while a run may still need its cleanup steps, or is
 // rolling back.
-func (c *Control) checkRunbookRemoval(item *entry.DefineItemV1, proof []byte) error {
-	v := c.cfg.FSM.Store().Snapshot().View
+func (w *Writer) checkRunbookRemoval(item *entry.DefineItemV1, proof []byte) error {
+	v := w.cfg.FSM.Store().Snapshot().View
 	isCleanup := func(s *runbook.Step) bool { return s.Cleanup }
 	isProtected := func(s fleet.ExecutionStep) bool { return s.Protected }
 	for _, e := range v.ExecutionsOf(fleet.RunbookType, item.Name) {
@@ -46,7 +46,7 @@ func (c *Control) checkRunbookRemoval(item *entry.DefineItemV1, proof []byte) er
 		}
 
 		// Check the permission first, because the error below reveals the run.
-		if _, err := c.ownerOf(v, policy.DefineRunbook, item, proof); err != nil {
+		if _, err := w.ownerOf(v, policy.DefineRunbook, item, proof); err != nil {
 			return err
 		}
 		return fleet.Errorf(fleet.Conflict, "cannot delete runbook %s: run %.8s is unfinished, and would lose its cleanup steps",

@@ -23,15 +23,15 @@ import (
 
 // rotateSecretKey creates a new encryption key for secrets, unless the key has changed since
 // the operator read it.
-func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, error) {
+func (w *Writer) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, error) {
 	var req fleet.RotateSecretKeyRequest
 	if err := wire.StrictJSON(body, &req); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
 
-	key := c.cfg.FSM.Store().SecretKey()
+	key := w.cfg.FSM.Store().SecretKey()
 	if key == nil || int64(key.N) == int64(req.After) {
-		next, err := c.cfg.NextSecretKey(ctx)
+		next, err := w.cfg.NextSecretKey(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -42,12 +42,12 @@ func (c *Control) rotateSecretKey(ctx context.Context, body, _ []byte) ([]byte, 
 
 // checkEncryptionKey rejects a secret that is not encrypted to the current voters' key,
 // because a former voter could decrypt it.
-func (c *Control) checkEncryptionKey(name string, attributes map[string]string) error {
+func (w *Writer) checkEncryptionKey(name string, attributes map[string]string) error {
 	if attributes[definition.ParameterType] != definition.TypeSecureString {
 		return nil
 	}
 
-	store := c.cfg.FSM.Store().Snapshot()
+	store := w.cfg.FSM.Store().Snapshot()
 	latest := store.SecretKey()
 	used := attributes[definition.ParameterKey]
 	if latest == nil || used != fmt.Sprint(latest.N) || store.SecretKeyDue() {
@@ -62,12 +62,12 @@ func (c *Control) checkEncryptionKey(name string, attributes map[string]string) 
 type labelCheck func(policy.Grants, *fleet.Operator, map[string]string) error
 
 // authorizeLabels rejects labels that would give hosts secrets that the signer may not read.
-func (c *Control) authorizeLabels(proof []byte, labels map[string]string, check labelCheck) error {
-	operator, err := c.signer(proof)
+func (w *Writer) authorizeLabels(proof []byte, labels map[string]string, check labelCheck) error {
+	operator, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
-	grants, err := engine.Grants(c.cfg.FSM.Store().Snapshot().View)
+	grants, err := engine.Grants(w.cfg.FSM.Store().Snapshot().View)
 	if err != nil {
 		return err
 	}
@@ -77,8 +77,8 @@ func (c *Control) authorizeLabels(proof []byte, labels map[string]string, check 
 // authorizeGrant rejects a grant unless its signer and its owner may read the secrets below its
 // path. A grant has no effect while its owner lacks that permission. The signer must also be allowed
 // to define grants for the hosts that each reader selects.
-func (c *Control) authorizeGrant(item *entry.DefineItemV1, content, proof []byte) error {
-	operator, err := c.signer(proof)
+func (w *Writer) authorizeGrant(item *entry.DefineItemV1, content, proof []byte) error {
+	operator, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (c *Control) authorizeGrant(item *entry.DefineItemV1, content, proof []byte
 	}
 
 	ownerName := fleet.OperatorName(item.Attributes[fleet.OwnerAttribute])
-	if owner := c.cfg.FSM.Store().ServiceAccountAt(ownerName, state.Present); owner != nil {
+	if owner := w.cfg.FSM.Store().ServiceAccountAt(ownerName, state.Present); owner != nil {
 		return policy.Of(owner).Check(read)
 	}
 	return nil // Apply rejects an unknown owner

@@ -17,20 +17,20 @@ const maxSilences = 1000
 
 // silenceWarning stores or ends a silence, together with its audit line. Like the warnings
 // themselves, silences are not verified by the other voters.
-func (c *Control) silenceWarning(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) silenceWarning(ctx context.Context, body, proof []byte) ([]byte, error) {
 	var s fleet.Silence
 	if err := wire.StrictJSON(body, &s); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
-	if err := warning.CheckSilence(s, c.cfg.Wall()); err != nil {
+	if err := warning.CheckSilence(s, w.cfg.Wall()); err != nil {
 		return nil, err
 	}
-	by, err := c.signer(proof)
+	by, err := w.signer(proof)
 	if err != nil {
 		return nil, err
 	}
 
-	note := entry.Note{At: c.cfg.Now().UnixNano(), Activity: fleet.Activity{
+	note := entry.Note{At: w.cfg.Now().UnixNano(), Activity: fleet.Activity{
 		Kind:     fleet.AuditChange,
 		Action:   ops.SilenceWarning.Name,
 		Outcome:  fleet.OutcomeSuccess,
@@ -44,12 +44,12 @@ func (c *Control) silenceWarning(ctx context.Context, body, proof []byte) ([]byt
 	note.Condition, note.Value = state.SilenceCondition(s)
 	if s.Until != 0 {
 		note.Detail["Until"] = time.Unix(0, s.Until.Nanos()).UTC().Format(time.RFC3339)
-		if err := checkSilenceRoom(c.cfg.FSM.Store(), note.Condition); err != nil {
+		if err := checkSilenceRoom(w.cfg.FSM.Store(), note.Condition); err != nil {
 			return nil, err
 		}
 	}
 
-	_, err = c.propose(ctx, &entry.Notes{Stamp: note.At, Voter: c.cfg.Self, Notes: []entry.Note{note}})
+	_, err = w.propose(ctx, &entry.Notes{Stamp: note.At, Voter: w.cfg.Self, Notes: []entry.Note{note}})
 	return []byte("{}"), err
 }
 

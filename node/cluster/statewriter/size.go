@@ -8,8 +8,8 @@ import (
 const nearlyFull = 9500 // hosts
 
 // SizeWarnings warns when the fleet approaches fleet.MaxHosts.
-func (c *Control) SizeWarnings() []fleet.Warning {
-	hosts := c.cfg.FSM.Store().NodeCount()
+func (w *Writer) SizeWarnings() []fleet.Warning {
+	hosts := w.cfg.FSM.Store().NodeCount()
 	if hosts < nearlyFull {
 		return nil
 	}

@@ -20,10 +20,10 @@ func sourceOf(ctx context.Context) string {
 }
 
 // addSource puts the client's addresses into a signed entry or a login, once all voters can read them.
-func (c *Control) addSource(ctx context.Context, body entry.Body) {
-	level := c.cfg.FSM.Store().Features()
+func (w *Writer) addSource(ctx context.Context, body entry.Body) {
+	level := w.cfg.FSM.Store().Features()
 	var claimed string
-	if level >= entry.PersonLevel {
+	if level >= entry.Level6 {
 		claimed = clientaddr.From(ctx)
 	}
 
@@ -31,7 +31,7 @@ func (c *Control) addSource(ctx context.Context, body entry.Body) {
 	case *entry.Login: // it has its Source already
 		e.Claimed = claimed
 	case interface{ Signed() *entry.Authority }:
-		if level >= entry.AuditLevel {
+		if level >= entry.Level5 {
 			authority := e.Signed()
 			authority.Source = sourceOf(ctx)
 			authority.Claimed = claimed

@@ -42,7 +42,7 @@ const (
 	askTimeout         = 2 * time.Second // for simple status queries to other voters
 )
 
-// Config configures a Control.
+// Config configures a Writer.
 type Config struct {
 	Self     fleet.NodeID
 	Quorum   *quorum.Quorum
@@ -98,8 +98,8 @@ type Config struct {
 	At failpoint.Hook
 }
 
-// Control handles reads and writes on one quorum member.
-type Control struct {
+// Writer handles reads and writes on one quorum member.
+type Writer struct {
 	cfg Config
 
 	membership chan struct{} // serializes quorum changes
@@ -109,9 +109,9 @@ type Control struct {
 	history    lastHistory
 }
 
-// New returns a Control.
-func New(cfg Config) *Control {
-	return &Control{
+// New returns a Writer.
+func New(cfg Config) *Writer {
+	return &Writer{
 		cfg:        cfg,
 		membership: make(chan struct{}, 1),
 		changing:   make(chan struct{}, 1),
@@ -120,8 +120,8 @@ func New(cfg Config) *Control {
 }
 
 // scaled lengthens a wait for an election or for another voter as much as Raft's own timeouts.
-func (c *Control) scaled(timeout time.Duration) time.Duration {
-	return timeout * time.Duration(max(c.cfg.RaftMultiplier, 1))
+func (w *Writer) scaled(timeout time.Duration) time.Duration {
+	return timeout * time.Duration(max(w.cfg.RaftMultiplier, 1))
 }
 
 // Internal operations, requested by hosts rather than operators. They carry their own
@@ -136,21 +136,21 @@ const (
 
 // Mutate commits an operator's signed request, forwarding it to the leader if necessary, and
 // returns the JSON response. A retry with the same proof gets the original response.
-func (c *Control) Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	if err := c.checkForwardable(ctx, operation, body); err != nil {
+func (w *Writer) Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	if err := w.checkForwardable(ctx, operation, body); err != nil {
 		return nil, err
 	}
 	if op, ok := ops.Lookup(operation); !ok || op.Class != ops.Signed {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no signed operation %.64q", operation)
 	}
-	return c.route(ctx, operation, body, proof)
+	return w.route(ctx, operation, body, proof)
 }
 
 // Forwarded executes a request that another quorum member forwarded. It does not forward it again.
-func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
+func (w *Writer) Forwarded(ctx context.Context, from identity.Peer, req *rpc.ForwardRequest) (*rpc.ForwardResponse, error) {
 	ctx = clientaddr.With(ctx, req.Claimed)
 	ctx = WithSource(ctx, req.Source)
-	body, err := c.executeFor(ctx, from.Node, req.Operation, req.Body, req.Proof)
+	body, err := w.executeFor(ctx, from.Node, req.Operation, req.Body, req.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -158,10 +158,10 @@ func (c *Control) Forwarded(ctx context.Context, from identity.Peer, req *rpc.Fo
 }
 
 // route executes a request on the leader, waiting for an election if necessary.
-func (c *Control) route(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
+func (w *Writer) route(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	quorumCtx, end := w.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(quorumCtx, c.scaled(leaderWait))
+	deadline, cancel := context.WithTimeout(quorumCtx, w.scaled(leaderWait))
 	defer cancel()
 
 	forwardCtx := quorumCtx // stop waiting for an unresponsive leader once quorum is lost
@@ -170,7 +170,7 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 	}
 
 	for {
-		answer, err := c.tryLeader(ctx, forwardCtx, operation, body, proof)
+		answer, err := w.tryLeader(ctx, forwardCtx, operation, body, proof)
 		switch {
 		case clocksDisagree(err):
 			return nil, fleet.Errorf(fleet.NoQuorum, "%w", err).WithHint("%s", fleet.HintOf(err))
@@ -188,27 +188,27 @@ func (c *Control) route(ctx context.Context, operation string, body, proof []byt
 			// Not NoQuorum, after which a client gives the other voters only a few seconds.
 			return nil, fleet.Errorf(fleet.Unavailable, "this voter stopped waiting for a leader: %w", context.Cause(ctx))
 		}
-		return nil, c.noQuorumError(deadline, err)
+		return nil, w.noQuorumError(deadline, err)
 	}
 }
 
 // tryLeader makes one attempt to execute a request on the current leader. It uses ctx if that is
 // this host, and otherwise forwardCtx.
-func (c *Control) tryLeader(ctx, forwardCtx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	leader := c.cfg.Quorum.Leader()
+func (w *Writer) tryLeader(ctx, forwardCtx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	leader := w.cfg.Quorum.Leader()
 	switch leader {
-	case c.cfg.Self:
-		return c.executeFor(ctx, leader, operation, body, proof)
+	case w.cfg.Self:
+		return w.executeFor(ctx, leader, operation, body, proof)
 	case "":
 		return nil, fleet.Errorf(fleet.NotLeader, "no leader")
 	default:
-		return c.forward(forwardCtx, leader, operation, body, proof)
+		return w.forward(forwardCtx, leader, operation, body, proof)
 	}
 }
 
 // forward sends a request to the leader, with the client's addresses for the audit trail.
-func (c *Control) forward(ctx context.Context, leader fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
-	resp, err := rpc.MethodForward.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{
+func (w *Writer) forward(ctx context.Context, leader fleet.NodeID, operation string, body, proof []byte) ([]byte, error) {
+	resp, err := rpc.MethodForward.Call(ctx, w.cfg.RPC, rpc.QuorumHost(leader), &rpc.ForwardRequest{
 		Operation: operation,
 		Body:      body,
 		Proof:     proof,
@@ -241,63 +241,63 @@ func retryable(operation string, err error) bool {
 }
 
 // execute runs a request on this host, which must be the leader.
-func (c *Control) execute(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	if !c.cfg.Quorum.Ready() {
-		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
+func (w *Writer) execute(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
+	if !w.cfg.Quorum.Ready() {
+		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", w.cfg.FSM.Store().NodeName(w.cfg.Self))
 	}
 
 	// These carry their own signatures instead of an operator's proof.
 	switch operation {
 	case opEnrol:
-		return c.enrol(ctx, body)
+		return w.enrol(ctx, body)
 	case opChangeAddress:
-		return c.changeAddress(ctx, body)
+		return w.changeAddress(ctx, body)
 	case opLeave:
-		return c.leave(ctx, body)
+		return w.leave(ctx, body)
 	case opLogin:
-		return c.login(ctx, body)
+		return w.login(ctx, body)
 	case opAppoint:
-		return c.appointOperator(ctx, body, proof)
+		return w.appointOperator(ctx, body, proof)
 	}
 
 	// Only a part of a definition's body is signed, so define authenticates it.
 	if t, err := definition.ByOperation(operation); err == nil {
-		return c.define(ctx, t, body, proof)
+		return w.define(ctx, t, body, proof)
 	}
 
-	if err := c.authenticate(operation, body, proof); err != nil {
+	if err := w.authenticate(operation, body, proof); err != nil {
 		return nil, err
 	}
 	if operation == ops.ChangeQuorum.Name { // the one signed operation that is more than a log entry
-		return c.changeQuorum(ctx, body)
+		return w.changeQuorum(ctx, body)
 	}
 
 	mutation, ok := mutations[operation]
 	if !ok {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no operation %.64q", operation).Because(fleet.UnknownOperation)
 	}
-	return mutation(c, ctx, body, proof)
+	return mutation(w, ctx, body, proof)
 }
 
 // Read returns a state that includes every write acknowledged before the call, or the local
 // state if stale is set.
-func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
+func (w *Writer) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	if stale {
-		return c.cfg.FSM.Store(), nil
+		return w.cfg.FSM.Store(), nil
 	}
 
-	quorumCtx, end := c.cancelOnQuorumLoss(ctx)
+	quorumCtx, end := w.cancelOnQuorumLoss(ctx)
 	defer end()
-	deadline, cancel := context.WithTimeout(quorumCtx, c.scaled(leaderWait))
+	deadline, cancel := context.WithTimeout(quorumCtx, w.scaled(leaderWait))
 	defer cancel()
 
 	for {
-		index, err := c.readIndex(deadline)
+		index, err := w.readIndex(deadline)
 		if err == nil {
-			if err = c.cfg.FSM.WaitApplied(ctx, index); err != nil {
+			if err = w.cfg.FSM.WaitApplied(ctx, index); err != nil {
 				return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the leader: %w", err)
 			}
-			return c.cfg.FSM.Store(), nil
+			return w.cfg.FSM.Store(), nil
 		}
 
 		select {
@@ -307,25 +307,25 @@ func (c *Control) Read(ctx context.Context, stale bool) (*state.Store, error) {
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			return nil, c.noQuorumError(deadline, err)
+			return nil, w.noQuorumError(deadline, err)
 		case <-time.After(leaderPoll):
 		}
 	}
 }
 
 // readIndex asks the leader for a log index that covers every acknowledged write.
-func (c *Control) readIndex(ctx context.Context) (uint64, error) {
-	leader := c.cfg.Quorum.Leader()
+func (w *Writer) readIndex(ctx context.Context) (uint64, error) {
+	leader := w.cfg.Quorum.Leader()
 	switch leader {
 	case "":
 		return 0, fleet.Errorf(fleet.NotLeader, "no leader")
-	case c.cfg.Self:
-		return c.cfg.Quorum.ReadIndex(ctx)
+	case w.cfg.Self:
+		return w.cfg.Quorum.ReadIndex(ctx)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.scaled(askTimeout))
+	ctx, cancel := context.WithTimeout(ctx, w.scaled(askTimeout))
 	defer cancel()
-	resp, err := rpc.MethodReadIndex.Call(ctx, c.cfg.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
+	resp, err := rpc.MethodReadIndex.Call(ctx, w.cfg.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
 	if err != nil {
 		return 0, err
 	}

@@ -11,23 +11,23 @@ import (
 )
 
 // CopyHistory fetches a command's archived results from one voter.
-func (c *Control) CopyHistory(ctx context.Context, cmd *fleet.Command, from fleet.NodeID) error {
-	return c.fetch(ctx, c.cfg.Histories, (*blob.Store).Create, rpc.QuorumHost(from), cmd.History.Digest, func() {})
+func (w *Writer) CopyHistory(ctx context.Context, cmd *fleet.Command, from fleet.NodeID) error {
+	return w.fetch(ctx, w.cfg.Histories, (*blob.Store).Create, rpc.QuorumHost(from), cmd.History.Digest, func() {})
 }
 
 // copyLeavingVoterFiles has a future voter copy the files that only a leaving voter may have. New voters
 // otherwise do that in the background, which a second change can overtake.
-func (c *Control) copyLeavingVoterFiles(ctx context.Context, current, next *identity.Trust) error {
+func (w *Writer) copyLeavingVoterFiles(ctx context.Context, current, next *identity.Trust) error {
 	leaving := slices.DeleteFunc(current.VoterIDs(), next.HasVoter)
-	reachable := c.Reachability(ctx, leaving)
+	reachable := w.Reachability(ctx, leaving)
 	if !slices.ContainsFunc(leaving, func(id fleet.NodeID) bool { return reachable[id] }) {
 		return nil // there is no voter to copy from
 	}
 
-	if next.HasVoter(c.cfg.Self) {
-		return c.cfg.TakeOver(ctx)
+	if next.HasVoter(w.cfg.Self) {
+		return w.cfg.TakeOver(ctx)
 	}
-	_, err := rpc.MethodTakeOver.Call(ctx, c.cfg.RPC, rpc.QuorumHost(next.Voters[0].Node), &rpc.Empty{})
+	_, err := rpc.MethodTakeOver.Call(ctx, w.cfg.RPC, rpc.QuorumHost(next.Voters[0].Node), &rpc.Empty{})
 	if fleet.UnknownMethod.In(err) {
 		return nil // that voter runs an older release
 	}

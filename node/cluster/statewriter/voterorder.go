@@ -74,27 +74,27 @@ func checkSteps(current []fleet.NodeID, all []change, reachable map[fleet.NodeID
 
 // checkMajority rejects a change that would leave no reachable majority of voters at any step.
 // Candidates count as reachable, because installing their certificates verifies that.
-func (c *Control) checkMajority(ctx context.Context, next *identity.Trust, candidates []fleet.NewVoter, force bool) error {
-	current, err := c.currentVoters()
+func (w *Writer) checkMajority(ctx context.Context, next *identity.Trust, candidates []fleet.NewVoter, force bool) error {
+	current, err := w.currentVoters()
 	if err != nil {
 		return err
 	}
-	reachable := c.Reachability(ctx, current)
+	reachable := w.Reachability(ctx, current)
 	for _, cand := range candidates {
 		reachable[cand.InstanceId] = true
 	}
 
 	_, err = orderVoterChanges(current, next, reachable)
 	if err != nil && force {
-		c.cfg.Logger.Warn("forcing a quorum change that may leave no quorum", "err", err)
+		w.cfg.Logger.Warn("forcing a quorum change that may leave no quorum", "err", err)
 		return nil
 	}
 	return err
 }
 
 // currentVoters returns the voters in Raft's configuration, which can lag behind trust.json.
-func (c *Control) currentVoters() ([]fleet.NodeID, error) {
-	servers, err := c.cfg.Quorum.Servers()
+func (w *Writer) currentVoters() ([]fleet.NodeID, error) {
+	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return nil, err
 	}
@@ -109,10 +109,10 @@ func (c *Control) currentVoters() ([]fleet.NodeID, error) {
 }
 
 // Reachability reports which of the hosts respond.
-func (c *Control) Reachability(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
+func (w *Writer) Reachability(ctx context.Context, ids []fleet.NodeID) map[fleet.NodeID]bool {
 	all := map[fleet.NodeID]bool{}
-	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
-		all[ids[i]] = resp != nil || ids[i] == c.cfg.Self
+	for i, resp := range askOthers(ctx, w, ids, rpc.MethodApplied) {
+		all[ids[i]] = resp != nil || ids[i] == w.cfg.Self
 	}
 	return all
 }

@@ -29,20 +29,20 @@ const (
 
 // Reconcile runs on the leader until ctx is done, and keeps Raft's voters in sync with
 // trust.json. It finishes changes that were interrupted after their trust.json was committed.
-func (c *Control) Reconcile(ctx context.Context) {
+func (w *Writer) Reconcile(ctx context.Context) {
 	for {
 		// Watch first, so that a change during the attempt causes another one.
-		store := c.cfg.FSM.Store()
+		store := w.cfg.FSM.Store()
 		changed := store.WatchTrust()
 		abandoned := store.Abandoned() // closed when a restore replaces the store
-		err := c.reconcile(ctx)
+		err := w.reconcile(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 
 		var retry <-chan time.Time
 		if err != nil {
-			c.cfg.Logger.Warn("cannot update the Raft voters to match trust.json; retrying", "err", err)
+			w.cfg.Logger.Warn("cannot update the Raft voters to match trust.json; retrying", "err", err)
 			retry = time.After(reconcileRetry)
 		}
 
@@ -56,8 +56,8 @@ func (c *Control) Reconcile(ctx context.Context) {
 	}
 }
 
-func (c *Control) reconcile(ctx context.Context) error {
-	done, err := c.lockMembership(ctx)
+func (w *Writer) reconcile(ctx context.Context) error {
+	done, err := w.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
@@ -65,13 +65,13 @@ func (c *Control) reconcile(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, reconcileTry)
 	defer cancel()
-	return c.syncVoters(ctx, c.cfg.FSM.Store().Trust())
+	return w.syncVoters(ctx, w.cfg.FSM.Store().Trust())
 }
 
 // syncVoters makes Raft's voters match trust.json. A leader that is not listed keeps leading
 // until another voter can take over.
-func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
-	current, err := c.currentVoters()
+func (w *Writer) syncVoters(ctx context.Context, trust *identity.Trust) error {
+	current, err := w.currentVoters()
 	if err != nil {
 		return err
 	}
@@ -90,13 +90,13 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 	}
 
 	// trust.json is already committed, so the change continues despite any risk.
-	todo, risk := orderVoterChanges(current, trust, c.Reachability(ctx, involved))
+	todo, risk := orderVoterChanges(current, trust, w.Reachability(ctx, involved))
 	if risk != nil {
-		c.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
+		w.cfg.Logger.Warn("changing the quorum while voters are unreachable", "err", risk)
 	}
 
 	for _, step := range todo {
-		if err := c.applyStep(ctx, trust, step); err != nil {
+		if err := w.applyStep(ctx, trust, step); err != nil {
 			return err
 		}
 	}
@@ -104,32 +104,32 @@ func (c *Control) syncVoters(ctx context.Context, trust *identity.Trust) error {
 }
 
 // applyStep adds or removes one of Raft's voters.
-func (c *Control) applyStep(ctx context.Context, trust *identity.Trust, step change) error {
-	name := c.cfg.FSM.Store().NodeName(step.node)
+func (w *Writer) applyStep(ctx context.Context, trust *identity.Trust, step change) error {
+	name := w.cfg.FSM.Store().NodeName(step.node)
 	switch {
 	case step.add:
-		if err := c.cfg.Quorum.CaughtUp(ctx, step.node); err != nil {
+		if err := w.cfg.Quorum.CaughtUp(ctx, step.node); err != nil {
 			return fleet.Errorf(fleet.Unavailable, "%s has not caught up with the log: %w", name, err)
 		}
-		if err := c.cfg.Quorum.AddVoter(ctx, step.node); err != nil {
+		if err := w.cfg.Quorum.AddVoter(ctx, step.node); err != nil {
 			return fmt.Errorf("make %s a voter: %w", name, err)
 		}
-		c.cfg.Logger.Info("host became a voter", "peer", step.node)
+		w.cfg.Logger.Info("host became a voter", "peer", step.node)
 
-	case step.node == c.cfg.Self:
+	case step.node == w.cfg.Self:
 		// A leader cannot remove itself. handOver returns nil only if no voter took over.
-		c.cfg.Farewell(ctx)
-		if err := c.handOver(ctx, trust); err != nil {
+		w.cfg.Farewell(ctx)
+		if err := w.handOver(ctx, trust); err != nil {
 			return err // the next leader continues in Reconcile
 		}
 		return fleet.Errorf(fleet.Unavailable,
 			"no other voter is reachable to take over as leader from %s, which is leaving the quorum", name)
 
 	default:
-		if err := c.cfg.Quorum.RemoveServer(ctx, step.node); err != nil {
+		if err := w.cfg.Quorum.RemoveServer(ctx, step.node); err != nil {
 			return fmt.Errorf("demote voter %s: %w", name, err)
 		}
-		c.cfg.Logger.Info("host is no longer a voter", "peer", step.node)
+		w.cfg.Logger.Info("host is no longer a voter", "peer", step.node)
 	}
 	return nil
 }
@@ -138,13 +138,13 @@ func (c *Control) applyStep(ctx context.Context, trust *identity.Trust, step cha
 // would no longer count and a leader cannot remove itself. After a successful transfer, it returns
 // a NotLeader error, so that route sends the request to the new leader. It returns nil if this host
 // is still the leader.
-func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
-	if next.HasVoter(c.cfg.Self) {
+func (w *Writer) handOver(ctx context.Context, next *identity.Trust) error {
+	if next.HasVoter(w.cfg.Self) {
 		return nil
 	}
 
 	// The successor must be a voter both now and after the change.
-	voters, err := c.currentVoters()
+	voters, err := w.currentVoters()
 	if err != nil {
 		return err
 	}
@@ -155,17 +155,17 @@ func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 		}
 	}
 
-	reachable := c.Reachability(ctx, successors)
+	reachable := w.Reachability(ctx, successors)
 	for _, id := range successors {
 		if !reachable[id] {
 			continue
 		}
-		if err := c.cfg.Quorum.TransferTo(ctx, id); err != nil {
-			c.cfg.Logger.Warn("leadership transfer failed", "peer", id, "err", err)
+		if err := w.cfg.Quorum.TransferTo(ctx, id); err != nil {
+			w.cfg.Logger.Warn("leadership transfer failed", "peer", id, "err", err)
 			continue
 		}
-		c.cfg.Logger.Info("transferred leadership because this host is leaving the quorum", "peer", id)
-		return fleet.Errorf(fleet.NotLeader, "%s is no longer the leader", c.cfg.FSM.Store().NodeName(c.cfg.Self))
+		w.cfg.Logger.Info("transferred leadership because this host is leaving the quorum", "peer", id)
+		return fleet.Errorf(fleet.NotLeader, "%s is no longer the leader", w.cfg.FSM.Store().NodeName(w.cfg.Self))
 	}
 	return nil // no future voter can take over yet; syncVoters transfers leadership later
 }

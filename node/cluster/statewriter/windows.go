@@ -27,8 +27,8 @@ const maxBacklog = 24 * time.Hour
 // ownerOf returns the owner of a definition's new version: the operator with whose permissions it
 // runs. It also rejects a signer whose roles do not allow the operation. Call it before other checks,
 // whose errors reveal which objects exist.
-func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
-	signer, err := c.signer(proof)
+func (w *Writer) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
+	signer, err := w.signer(proof)
 	if err != nil {
 		return nil, err
 	}
@@ -39,30 +39,30 @@ func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItem
 	}
 
 	if name := item.Attributes[fleet.OwnerAttribute]; name != "" {
-		return raftfsm.CheckOwner(v, signer, name, c.cfg.Now().UnixNano())
+		return raftfsm.CheckOwner(v, signer, name, w.cfg.Now().UnixNano())
 	}
 	return signer, nil
 }
 
 // checkWindow rejects a window that could not run now, before it is stored.
-func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
-	store := c.cfg.FSM.Store().Snapshot()
-	now := c.cfg.Now().UnixNano()
-	owner, err := c.ownerOf(store.View, policy.DefineWindow, item, proof)
+func (w *Writer) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
+	store := w.cfg.FSM.Store().Snapshot()
+	now := w.cfg.Now().UnixNano()
+	owner, err := w.ownerOf(store.View, policy.DefineWindow, item, proof)
 	if err != nil {
 		return err
 	}
 
-	w, err := window.Parse(content)
+	parsed, err := window.Parse(content)
 	if err != nil {
 		return withField(err)
 	}
 	since := window.Since(item.Attributes, now)
-	calendar, err := window.CalendarOf(w, since)
+	calendar, err := window.CalendarOf(parsed, since)
 	if err != nil {
 		return withField(err)
 	}
-	if err := engine.CheckSchedule(store.View, w.Schedule); err != nil {
+	if err := engine.CheckSchedule(store.View, parsed.Schedule); err != nil {
 		return err
 	}
 
@@ -72,13 +72,13 @@ func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) e
 	newStart := old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute]
 	if newStart {
 		secondRun := calendar.Next(calendar.Next(since))
-		if !secondRun.IsZero() && c.cfg.Wall().Sub(secondRun) > maxBacklog {
+		if !secondRun.IsZero() && w.cfg.Wall().Sub(secondRun) > maxBacklog {
 			return fleet.Errorf(fleet.Invalid,
 				"the schedule would count from %s, which is too far in the past: check the client's clock",
 				since.UTC().Format(window.TimeLayout))
 		}
 	}
-	return withField(engine.Check(store.View, w, owner))
+	return withField(engine.Check(store.View, parsed, owner))
 }
 
 // withField puts the field that an error is about into its message. Only the message of a
@@ -91,24 +91,24 @@ func withField(err error) error {
 	return fleet.CodeErrorf(inner.Kind, inner.Code, "%w", err)
 }
 
-func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]byte, error) {
+func (w *Writer) signalExecution(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseSignal(body)
 	if err != nil {
 		return nil, err
 	}
-	if c.cfg.FSM.Store().Features() < entry.RoundLevel && entry.NeedsRoundLevel(body) {
+	if w.cfg.FSM.Store().Features() < entry.Level6 && entry.NamesPackedHosts(body) {
 		return nil, entry.ErrPackedRollout
 	}
 
-	signal := &entry.Signal{Authority: c.newAuthority(body, proof)}
-	if id, isRetry := c.answerToRetry(signal, proof); isRetry {
+	signal := &entry.Signal{Authority: w.newAuthority(body, proof)}
+	if id, isRetry := w.answerToRetry(signal, proof); isRetry {
 		return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id.(string)})
 	}
-	if err := c.checkSignal(ctx, req, proof); err != nil {
+	if err := w.checkSignal(ctx, req, proof); err != nil {
 		return nil, err
 	}
 
-	id, err := proposeAs[string](ctx, c, signal)
+	id, err := proposeAs[string](ctx, w, signal)
 	if err != nil {
 		return nil, err
 	}
@@ -117,23 +117,23 @@ func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]by
 
 // checkSignal rejects a signal early if the voters would decline or ignore it, so that the operator
 // gets the reason. It checks only approvals, and starts that carry their own content.
-func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, proof []byte) error {
+func (w *Writer) checkSignal(ctx context.Context, req *entry.SignalV1, proof []byte) error {
 	if req.Content == "" && req.Action != fleet.SignalApprove {
 		return nil
 	}
 
-	by, err := c.signer(proof)
+	by, err := w.signer(proof)
 	if err != nil {
 		return err
 	}
 
-	in := engine.Input{Time: c.cfg.Wall().UnixNano(), Stamp: c.cfg.Now().UnixNano()}
-	in.Eligible, err = c.Eligible(ctx)
+	in := engine.Input{Time: w.cfg.Wall().UnixNano(), Stamp: w.cfg.Now().UnixNano()}
+	in.Eligible, err = w.Eligible(ctx)
 	if err != nil {
 		return err
 	}
 
-	view := c.cfg.FSM.Store().Snapshot().View
+	view := w.cfg.FSM.Store().Snapshot().View
 	if req.Action == fleet.SignalStart {
 		return policy.WithTemplateRemedy(withField(engine.CheckStart(view, req, by, in)))
 	}

@@ -57,24 +57,24 @@ func neededCapabilities(c *fleet.Command) []fleet.Capability {
 }
 
 // refuseOutdated ends the command on those of the ready targets that are too old for it, and returns the others.
-func (f *follower) refuseOutdated(ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
-	if len(ready) == 0 || store.Features() < entry.TrustLevel {
+func (l *deliveryLoop) refuseOutdated(ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
+	if len(ready) == 0 || store.Features() < entry.Level8 {
 		return ready
 	}
-	if f.needs == nil {
-		f.needs = new(neededCapabilities(c))
+	if l.needs == nil {
+		l.needs = new(neededCapabilities(c))
 	}
-	if len(*f.needs) == 0 {
+	if len(*l.needs) == 0 {
 		return ready
 	}
 
 	for _, index := range ready {
-		missing := f.d.missingCapability(c.Targets[index], *f.needs)
-		if missing == "" || f.host(index).accepted || f.d.recordOutdated(ctx, c, index, missing) != nil {
+		missing := l.d.missingCapability(c.Targets[index], *l.needs)
+		if missing == "" || l.host(index).accepted || l.d.recordOutdated(ctx, c, index, missing) != nil {
 			others = append(others, index)
 			continue
 		}
-		f.host(index).next = now.Add(redeliver) // in case the result is not committed
+		l.host(index).next = now.Add(redeliver) // in case the result is not committed
 	}
 	return others
 }

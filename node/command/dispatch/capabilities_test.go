@@ -25,7 +25,7 @@ func TestOutdatedHostIsNotSentTheCommand(t *testing.T) {
 		{"restarted since its heartbeat", Agent{Version: "0.5.0"}, endings{ranInTime: 2}, 2},
 	} {
 		simulate(t, tc.name, 2, func(t *testing.T, w *world) {
-			w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+			w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 			c := w.sendWith(1, func(r *entry.SendCommandV1) { fleet.RequireCapability(r.Parameters, fleet.CanQuote) })
 
 			var deliveries atomic.Int32
@@ -59,7 +59,7 @@ func TestCodesWaitForTheFeatureLevel(t *testing.T) {
 		_, err := Accept(w.store(), c, node(0), result, nil)
 		testcheck.Error(t, err, fleet.Conflict, "release 0.6.0")
 
-		w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+		w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		row, err := Accept(w.store(), c, node(0), result, nil)
 		testcheck.NoError(t, err)
 		if !row.Has(fleet.NoStepRan) {

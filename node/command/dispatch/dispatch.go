@@ -166,7 +166,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 
 			following[c.ID] = true
 			wg.Go(func() {
-				if err := d.follow(ctx, c.ID); err != nil && ctx.Err() == nil {
+				if err := d.runLoop(ctx, c.ID); err != nil && ctx.Err() == nil {
 					d.cfg.Logger.Error("failed to dispatch command", "command", c.ID, "err", err)
 				}
 				select {
@@ -309,7 +309,7 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 		return none, fleet.Errorf(fleet.Invalid, "a host cannot report state %s", r.State)
 	case len(detail) > 0 && fleet.Sum(detail) != r.Detail:
 		return none, fleet.Errorf(fleet.Denied, "result details do not match the signed digest")
-	case (r.ReasonCodes != nil || r.PatchRemark != nil) && store.Features() < entry.TrustLevel:
+	case (r.ReasonCodes != nil || r.PatchRemark != nil) && store.Features() < entry.Level8:
 		return none, fleet.Errorf(fleet.Conflict, "reason codes require release 0.6.0 on all voters")
 	}
 

@@ -67,28 +67,28 @@ func (d *Dispatcher) deliveryDeadline(c *fleet.Command, index uint32) time.Time 
 
 // planExtension notes in todo if a target that lacks the command needs a later deadline, or when
 // to check that.
-func (f *follower) planExtension(todo *agenda, c *fleet.Command, index uint32, now time.Time) {
+func (l *deliveryLoop) planExtension(todo *agenda, c *fleet.Command, index uint32, now time.Time) {
 	extendAt := time.Unix(0, c.ReachBy()).Add(-extendAhead)
 	if now.Before(extendAt) {
 		todo.wakeBy(extendAt)
 		return
 	}
 
-	h := f.hosts[index]
+	h := l.hosts[index]
 	if h.refusal != "" || h.held {
 		return // the delay is not the leader's
 	}
-	deliveriesStalled := now.Sub(f.lastDelivery) >= deliveryPatience
+	deliveriesStalled := now.Sub(l.lastDelivery) >= deliveryPatience
 	if c.Staged() && h.attempted && deliveriesStalled {
 		return
 	}
 	if !todo.extend {
-		todo.extend = f.d.onlineSince(c.Targets[index], c.OnlineBy())
+		todo.extend = l.d.onlineSince(c.Targets[index], c.OnlineBy())
 	}
 }
 
 // extendDelivery commits a later delivery deadline. It returns false if c cannot have one.
-func (f *follower) extendDelivery(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (bool, error) {
+func (l *deliveryLoop) extendDelivery(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (bool, error) {
 	deadline, ok := raftfsm.ExtendedDeadline(store.View, c, now.UnixNano())
 	if !ok {
 		return false, nil
@@ -96,12 +96,12 @@ func (f *follower) extendDelivery(ctx context.Context, store *state.Store, c *fl
 
 	mint := nextMint(c, now)
 	mint.Extend = true
-	a, err := f.d.cfg.Propose(ctx, mint)
+	a, err := l.d.cfg.Propose(ctx, mint)
 	if err := cmp.Or(err, a.Err); err != nil {
 		return false, fmt.Errorf("extend the delivery deadline: %w", err)
 	}
 
-	f.d.cfg.Logger.Info("delivery deadline extended for online hosts", "command", c.ID, "until", time.Unix(0, deadline))
+	l.d.cfg.Logger.Info("delivery deadline extended for online hosts", "command", c.ID, "until", time.Unix(0, deadline))
 	return true, nil
 }
 
@@ -127,39 +127,39 @@ func (d *Dispatcher) deliverInTime(ctx context.Context, c *fleet.Command, req *r
 }
 
 // renewLateReleases gives a new start deadline to those of the released targets that need one.
-func (f *follower) renewLateReleases(ctx context.Context, store *state.Store, c *fleet.Command, released []uint32) error {
+func (l *deliveryLoop) renewLateReleases(ctx context.Context, store *state.Store, c *fleet.Command, released []uint32) error {
 	if len(released) == 0 || !raftfsm.ToleratesDelay(store.View, c) {
 		return nil
 	}
 
-	now := f.d.cfg.Now().UnixNano()
+	now := l.d.cfg.Now().UnixNano()
 	var late []uint32
 	for _, index := range released {
-		if f.needsRenewal(c, store.Invocation(c.ID, index), now) {
+		if l.needsRenewal(c, store.Invocation(c.ID, index), now) {
 			late = append(late, index)
 		}
 	}
 	slices.Sort(late)
 
 	for some := range slices.Chunk(late, entry.MaxReleased) {
-		a, err := f.d.cfg.Propose(ctx, &entry.Release{Stamp: now, Command: c.ID, Attempt: c.Attempt, Indexes: some, Renew: true})
+		a, err := l.d.cfg.Propose(ctx, &entry.Release{Stamp: now, Command: c.ID, Attempt: c.Attempt, Indexes: some, Renew: true})
 		if err := cmp.Or(err, a.Err); err != nil {
 			return fmt.Errorf("renew releases: %w", err)
 		}
 		for _, index := range some {
-			f.host(index).renewals++
+			l.host(index).renewals++
 		}
 	}
 	return nil
 }
 
 // needsRenewal reports whether an online target could miss its start deadline for lack of its release.
-func (f *follower) needsRenewal(c *fleet.Command, row *fleet.Invocation, now int64) bool {
+func (l *deliveryLoop) needsRenewal(c *fleet.Command, row *fleet.Invocation, now int64) bool {
 	if row == nil || row.State != fleet.Released {
 		return false // the row has advanced during this step
 	}
 
-	h := f.hosts[row.Index]
+	h := l.hosts[row.Index]
 	startBy := c.StartBy(row.Released)
 	switch {
 	case now < startBy-int64(extendAhead):
@@ -171,7 +171,7 @@ func (f *follower) needsRenewal(c *fleet.Command, row *fleet.Invocation, now int
 	case h.renewals >= maxRenewals:
 		return false
 	}
-	return f.d.onlineSince(c.Targets[row.Index], startBy)
+	return l.d.onlineSince(c.Targets[row.Index], startBy)
 }
 
 // wasSentDirectly reports whether the leader itself sent the order to the host. If a relay fails, it
@@ -181,25 +181,25 @@ func (o outcome) wasSentDirectly() bool {
 }
 
 // notAttempted returns the pending targets that are online, and that this leader never got to.
-func (f *follower) notAttempted(store *state.Store, c *fleet.Command) (indexes []uint32) {
-	if store.Features() < entry.ExtendLevel || c.Count(fleet.Pending) == 0 || f.d.cfg.Connected == nil {
+func (l *deliveryLoop) notAttempted(store *state.Store, c *fleet.Command) (indexes []uint32) {
+	if store.Features() < entry.Level7 || c.Count(fleet.Pending) == 0 || l.d.cfg.Connected == nil {
 		return nil
 	}
 
-	knowsWhoWasOnline := f.watchedDeadlineAsFollower(c)
+	knowsWhoWasOnline := l.watchedDeadlineAsFollower(c)
 	for row := range store.EachInvocation(c.ID) {
 		if row.State != fleet.Pending {
 			continue
 		}
-		if h := f.host(row.Index); h.attempted || h.held {
+		if h := l.host(row.Index); h.attempted || h.held {
 			continue
 		}
 
 		node := c.Targets[row.Index]
-		if knowsWhoWasOnline && !f.d.onlineSince(node, c.OnlineBy()) {
+		if knowsWhoWasOnline && !l.d.onlineSince(node, c.OnlineBy()) {
 			continue // no leader could have reached it in time
 		}
-		if _, connected := f.d.cfg.Connected(node); connected {
+		if _, connected := l.d.cfg.Connected(node); connected {
 			indexes = append(indexes, row.Index)
 		}
 	}
@@ -209,14 +209,14 @@ func (f *follower) notAttempted(store *state.Store, c *fleet.Command) (indexes [
 // watchedDeadlineAsFollower reports whether this voter became the leader after c's deadline, but
 // was reachable at that time. A younger connection then means that its host was offline. Otherwise
 // the cause may be this voter, which was down, cut off or too busy.
-func (f *follower) watchedDeadlineAsFollower(c *fleet.Command) bool {
-	if f.d.since.UnixNano() <= c.OnlineBy() {
+func (l *deliveryLoop) watchedDeadlineAsFollower(c *fleet.Command) bool {
+	if l.d.since.UnixNano() <= c.OnlineBy() {
 		return false
 	}
 
 	witnesses := 0
 	for _, node := range c.Targets {
-		if f.d.onlineSince(node, c.OnlineBy()) {
+		if l.d.onlineSince(node, c.OnlineBy()) {
 			witnesses++
 		}
 	}

@@ -1,9 +1,8 @@
 package dispatch
 
 // This file holds the leader's state for a command that it sends through relays: targets that forward
-// the command down a tree, and pass signed receipts and results back up. The follower, which is the
-// leader's delivery loop for that command, builds the tree (tree.go). A staged target has the
-// command, but waits for a release, the order to start it.
+// the command down a tree, and pass signed receipts and results back up. The command's delivery loop builds
+// the tree (tree.go). A staged target has the command, but waits for a release, the order to start it.
 
 import (
 	"context"
@@ -23,7 +22,7 @@ type fanout struct {
 	cmd      *fleet.Command
 	parent   *relay.Parent
 	ticket   branchTicket  // used only by startBranches
-	deliver  func(outcome) // passes an outcome to the follower
+	deliver  func(outcome) // passes an outcome to the delivery loop
 	ended    chan struct{} // closed when the command has ended
 	answered chan struct{} // signaled when unanswered decreases
 

@@ -56,8 +56,8 @@ func (h *host) trackAnswers(o outcome, now time.Time) {
 
 // watchUnanswered handles a target whose orders have had no answer. It makes the next order due if the
 // host has connected again, and notes in todo if the leader must give up on it.
-func (f *follower) watchUnanswered(todo *agenda, c *fleet.Command, row *fleet.Invocation, now time.Time) {
-	h, node := f.hosts[row.Index], c.Targets[row.Index]
+func (l *deliveryLoop) watchUnanswered(todo *agenda, c *fleet.Command, row *fleet.Invocation, now time.Time) {
+	h, node := l.hosts[row.Index], c.Targets[row.Index]
 	if h == nil || h.unansweredSince.IsZero() || row.State.Final() {
 		return
 	}
@@ -67,43 +67,43 @@ func (f *follower) watchUnanswered(todo *agenda, c *fleet.Command, row *fleet.In
 		todo.wakeBy(now.Add(linkCheck))
 	}
 
-	connected := f.d.onlineSince(node, now.UnixNano())
-	if connected && !f.d.onlineSince(node, h.sentAt.UnixNano()) {
+	connected := l.d.onlineSince(node, now.UnixNano())
+	if connected && !l.d.onlineSince(node, h.sentAt.UnixNano()) {
 		h.next = time.Time{}
 	}
 
 	// An older agent would run an interrupted scan again when it returns.
-	staysStopped := row.Released == 0 || f.d.isCapable(node, fleet.CanBeAbandoned)
-	if waited >= giveUpAfter && staysStopped && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && f.d.linkIsDead(node) {
+	staysStopped := row.Released == 0 || l.d.isCapable(node, fleet.CanBeAbandoned)
+	if waited >= giveUpAfter && staysStopped && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && l.d.linkIsDead(node) {
 		todo.offline = append(todo.offline, row.Index)
 	}
 }
 
 // mustAnswerFirst reports whether a staged target seems to have gone offline since it accepted the
 // command. If it were released, it would keep a concurrency slot, and the leader could not give up on it.
-func (f *follower) mustAnswerFirst(c *fleet.Command, index uint32, now time.Time) bool {
+func (l *deliveryLoop) mustAnswerFirst(c *fleet.Command, index uint32, now time.Time) bool {
 	if c.OnOffline == fleet.WaitForOffline {
 		return false
 	}
-	if h := f.hosts[index]; h != nil && now.Sub(h.answeredAt) < probeInterval {
+	if h := l.hosts[index]; h != nil && now.Sub(h.answeredAt) < probeInterval {
 		return false
 	}
-	return f.d.linkIsDead(c.Targets[index])
+	return l.d.linkIsDead(c.Targets[index])
 }
 
 // probeSuspects queries the staged targets whose release waits for an answer.
-func (f *follower) probeSuspects(todo *agenda, store *state.Store, c *fleet.Command, now time.Time) {
-	for _, index := range f.suspects {
+func (l *deliveryLoop) probeSuspects(todo *agenda, store *state.Store, c *fleet.Command, now time.Time) {
+	for _, index := range l.suspects {
 		row := store.Invocation(c.ID, index)
 		if row == nil || row.State != fleet.Staged {
 			continue
 		}
 
-		h := f.host(index)
+		h := l.host(index)
 		if h.kind != orderQuery {
 			h.setOrder(orderQuery, now)
 		}
-		f.watchUnanswered(todo, c, row, now)
+		l.watchUnanswered(todo, c, row, now)
 		if !h.busy && now.Sub(h.sentAt) >= linkCheck {
 			todo.due[orderQuery] = append(todo.due[orderQuery], index)
 		}
@@ -111,12 +111,12 @@ func (f *follower) probeSuspects(todo *agenda, store *state.Store, c *fleet.Comm
 }
 
 // proposeGivingUp ends the rows of targets that have gone offline.
-func (f *follower) proposeGivingUp(ctx context.Context, c *fleet.Command, offline []uint32, now time.Time) error {
+func (l *deliveryLoop) proposeGivingUp(ctx context.Context, c *fleet.Command, offline []uint32, now time.Time) error {
 	slices.Sort(offline)
-	a, err := f.d.cfg.Propose(ctx, &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Offline: offline})
+	a, err := l.d.cfg.Propose(ctx, &entry.Expire{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Offline: offline})
 	if err := cmp.Or(err, a.Err); err != nil {
 		return fmt.Errorf("give up on offline hosts: %w", err)
 	}
-	f.d.cfg.Logger.Info("gave up on offline hosts", "command", c.ID, "hosts", len(offline))
+	l.d.cfg.Logger.Info("gave up on offline hosts", "command", c.ID, "hosts", len(offline))
 	return nil
 }

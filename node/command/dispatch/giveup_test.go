@@ -107,7 +107,7 @@ func TestGivingUp(t *testing.T) {
 		{"a command that waits", fleet.WaitForOffline, mortalHosts{returnsAt: 55 * s}, ranInTime, 57 * s},
 	} {
 		simulate(t, tc.name, 2, func(t *testing.T, w *world) {
-			w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+			w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 			c := w.sendWith(1, func(r *entry.SendCommandV1) { r.OnOffline = tc.onOffline })
 			hosts := tc.host
 			hosts.w = w
@@ -128,7 +128,7 @@ func TestGivingUp(t *testing.T) {
 // A host that dies while it waits for its turn is not released, so it holds up no other host.
 func TestQueuedHostGoesOffline(t *testing.T) {
 	simulate(t, "", 3, func(t *testing.T, w *world) {
-		w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.TrustLevel})
+		w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.OnOffline, r.MaxConcurrency = fleet.AbandonOffline, "1" })
 		hosts := &mortalHosts{w: w, diesAt: 10 * time.Second, returnsAt: never}
 		if c.Targets[0] == node(troubledTarget) {

@@ -1,8 +1,8 @@
 package dispatch
 
 // This file decides which request (order) each target of a command needs next. That follows from the
-// target's row, which is its committed state, and from its earlier responses. A follower is the
-// leader's delivery loop for one command, not a Raft follower. Each iteration of that loop is a step.
+// target's row, which is its committed state, and from its earlier responses.
+// A step is one iteration of the command's delivery loop.
 //
 // A staged command is rate-controlled: its hosts accept it, and then wait for an order to start,
 // called a release. The command is stopped once too many hosts have failed. Those that have started
@@ -68,11 +68,11 @@ type host struct {
 	unansweredSince time.Time // when the first order after that was sent, if it has failed
 }
 
-func (f *follower) host(index uint32) *host {
-	h := f.hosts[index]
+func (l *deliveryLoop) host(index uint32) *host {
+	h := l.hosts[index]
 	if h == nil {
 		h = &host{backoff: sleep.Backoff{First: firstRetry, Max: maxRetry}}
-		f.hosts[index] = h
+		l.hosts[index] = h
 	}
 	return h
 }
@@ -124,21 +124,21 @@ func (a *agenda) expireBy(stamp int64) {
 
 // refreshOrders updates each host's order from its row, and returns what is due. trust is the current
 // version of trust.json.
-func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) agenda {
-	mustWait := f.heldRowPredicate(c)
+func (l *deliveryLoop) refreshOrders(c *fleet.Command, trust uint32, now time.Time) agenda {
+	mustWait := l.heldRowPredicate(c)
 
 	todo := agenda{giveUp: c.Created}
-	if row := f.rows.firstStaged(); row != nil {
+	if row := l.rows.firstStaged(); row != nil {
 		// Staged rows need no order, and all have the same deadline.
 		const accepted = true
 		todo.expireBy(giveUpAt(c, row, accepted, time.Time{}))
 	}
 
-	for row := range f.rows.active() {
-		kind, wanted := f.order(c, row)
-		h := f.hosts[row.Index] // nil if this leader has had no order for the target
+	for row := range l.rows.active() {
+		kind, wanted := l.order(c, row)
+		h := l.hosts[row.Index] // nil if this leader has had no order for the target
 		if wanted {
-			h = f.assignOrder(c, row.Index, kind, now)
+			h = l.assignOrder(c, row.Index, kind, now)
 		}
 
 		if !row.State.Final() {
@@ -148,7 +148,7 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		if !wanted {
 			continue
 		}
-		f.watchUnanswered(&todo, c, row, now)
+		l.watchUnanswered(&todo, c, row, now)
 
 		// A newer trust.json may change the answer, so retry immediately, once per version.
 		// A query carries no trust.json.
@@ -160,11 +160,11 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 		switch {
 		case h.busy:
 			// The outcome starts another step.
-		case undelivered && !now.Before(f.d.deliveryDeadline(c, row.Index)):
+		case undelivered && !now.Before(l.d.deliveryDeadline(c, row.Index)):
 			// It is too late to deliver, and the row will expire.
 		case kind != orderCancel && mustWait(row):
 			h.held = true
-			todo.wakeBy(now.Add(maxRetry)) // poll, because a lifted hold does not wake the follower
+			todo.wakeBy(now.Add(maxRetry)) // poll, because a lifted hold does not wake the delivery loop
 		case now.Before(h.next):
 			todo.wakeBy(h.next)
 		default:
@@ -172,7 +172,7 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 			todo.due[kind] = append(todo.due[kind], row.Index)
 		}
 		if undelivered {
-			f.planExtension(&todo, c, row.Index, now)
+			l.planExtension(&todo, c, row.Index, now)
 		}
 	}
 	return todo
@@ -180,13 +180,13 @@ func (f *follower) refreshOrders(c *fleet.Command, trust uint32, now time.Time) 
 
 // heldRowPredicate returns a function that reports whether the order for a row must wait. That is
 // the case if deliveries to its host are suspended, or if other hosts must finish before it starts.
-func (f *follower) heldRowPredicate(c *fleet.Command) func(*fleet.Invocation) bool {
+func (l *deliveryLoop) heldRowPredicate(c *fleet.Command) func(*fleet.Invocation) bool {
 	waitsForOtherHosts := func(fleet.NodeID) bool { return false }
 	if !c.Staged() { // staged commands check this when targets are released
-		waitsForOtherHosts = f.mustWaitPredicate(c)
+		waitsForOtherHosts = l.mustWaitPredicate(c)
 	}
 	return func(row *fleet.Invocation) bool {
-		if f.isDeliverySuspended(c, row.Index) {
+		if l.isDeliverySuspended(c, row.Index) {
 			return true
 		}
 		return row.State == fleet.Pending && waitsForOtherHosts(c.Targets[row.Index])
@@ -194,8 +194,8 @@ func (f *follower) heldRowPredicate(c *fleet.Command) func(*fleet.Invocation) bo
 }
 
 // assignOrder makes kind the current order of a target, and returns the target's state.
-func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now time.Time) *host {
-	h := f.host(index)
+func (l *deliveryLoop) assignOrder(c *fleet.Command, index uint32, kind order, now time.Time) *host {
+	h := l.host(index)
 	if kind == h.kind {
 		return h
 	}
@@ -205,7 +205,7 @@ func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now t
 	if wasReleased && kind == orderDeliver && c.Stopped() {
 		h.next = now.Add(releaseGrace) // the release may still be on its way
 	}
-	if f.isRoutineQuery(kind) {
+	if l.isRoutineQuery(kind) {
 		h.next = now.Add(queryIntervalOf(c))
 	}
 	return h
@@ -213,11 +213,11 @@ func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now t
 
 // isRoutineQuery reports whether an order is a query that can wait. After a restore it cannot: the
 // host may have reported its result already, and does not send it twice.
-func (f *follower) isRoutineQuery(kind order) bool { return kind == orderQuery && !f.restored }
+func (l *deliveryLoop) isRoutineQuery(kind order) bool { return kind == orderQuery && !l.restored }
 
 // order returns the order to send to a row's host, or false if there is none.
-func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, wanted bool) {
-	h := f.hosts[row.Index]
+func (l *deliveryLoop) order(c *fleet.Command, row *fleet.Invocation) (kind order, wanted bool) {
+	h := l.hosts[row.Index]
 	switch row.State {
 	case fleet.Pending:
 		return orderDeliver, true
@@ -228,7 +228,7 @@ func (f *follower) order(c *fleet.Command, row *fleet.Invocation) (kind order, w
 	case fleet.CancelPending, fleet.CancelInProgress:
 		return orderCancel, true
 	case fleet.Terminated, fleet.DeliveryTimedOut:
-		return orderCancel, mayBeStranded(c, row) && !f.notified(row.Index)
+		return orderCancel, mayBeStranded(c, row) && !l.notified(row.Index)
 	}
 	return 0, false
 }
@@ -259,17 +259,17 @@ func mayBeStranded(c *fleet.Command, row *fleet.Invocation) bool {
 }
 
 // notified reports whether a host knows that it will not be released.
-func (f *follower) notified(index uint32) bool {
-	if h := f.hosts[index]; h != nil && h.cancelAcked {
+func (l *deliveryLoop) notified(index uint32) bool {
+	if h := l.hosts[index]; h != nil && h.cancelAcked {
 		return true
 	}
-	return f.fanout != nil && f.fanout.hasResult(index)
+	return l.fanout != nil && l.fanout.hasResult(index)
 }
 
 // allNotified reports whether every stranded host knows that it will not be released.
-func (f *follower) allNotified(c *fleet.Command) bool {
-	for row := range f.rows.active() {
-		if mayBeStranded(c, row) && !f.notified(row.Index) {
+func (l *deliveryLoop) allNotified(c *fleet.Command) bool {
+	for row := range l.rows.active() {
+		if mayBeStranded(c, row) && !l.notified(row.Index) {
 			return false
 		}
 	}

@@ -1,9 +1,8 @@
 package dispatch
 
 // This file handles a target's response to a request (an order), and decides when to contact the
-// target again. Orders are repeated until the target's committed state, its row, advances. A follower
-// is the leader's delivery loop for one command, not a Raft follower. A relay is a target that
-// forwards orders to other targets.
+// target again. Orders are repeated until the target's committed state, its row, advances.
+// A relay is a target that forwards orders to other targets.
 //
 // A staged command is rate-controlled: its hosts accept it, and then wait for an order to start,
 // called a release. The command is stopped once too many hosts have failed.
@@ -33,49 +32,49 @@ type outcome struct {
 }
 
 // handleOutcome updates a host's state after an order completes.
-func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcome) {
-	h := f.host(o.index)
+func (l *deliveryLoop) handleOutcome(ctx context.Context, c *fleet.Command, o outcome) {
+	h := l.host(o.index)
 	h.busy = false
 	if !o.relayed { // only direct orders use a delivery slot
-		f.busy--
+		l.busy--
 	}
 
-	now := f.d.cfg.Now()
-	answered := f.recordResponse(ctx, c, h, o)
+	now := l.d.cfg.Now()
+	answered := l.recordResponse(ctx, c, h, o)
 	if answered && !h.accepted && o.kind == orderDeliver {
-		f.lastDelivery = now
+		l.lastDelivery = now
 	}
 	h.accepted = h.accepted || answered
 	h.attempted = h.attempted || answered || o.wasSentDirectly()
 	h.trackAnswers(o, now)
-	f.trackRelayMiss(c, h, o, answered)
+	l.trackRelayMiss(c, h, o, answered)
 
 	if o.kind != h.kind {
 		return // superseded; setOrder has scheduled the next send
 	}
-	f.scheduleNext(c, h, o, answered, now)
+	l.scheduleNext(c, h, o, answered, now)
 }
 
 // trackRelayMiss remembers a relay that failed to reach a host. The relay is blamed only once the
 // host answers by another route, because the host may simply be offline.
-func (f *follower) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered bool) {
+func (l *deliveryLoop) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered bool) {
 	switch {
 	case o.failedRelay != "":
 		h.failedRelay = o.failedRelay
 	case answered && h.failedRelay != "": // the relay reported this host as unreachable
-		f.d.recordRelayFailure(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
+		l.d.recordRelayFailure(relay.Failure{Child: h.failedRelay, Reason: missedHosts, Reassigned: 1}, c.ID)
 		h.failedRelay = ""
-		f.missed++
-		if f.missed <= maxMissed && f.d.cfg.Tree.Missed != nil {
-			f.d.cfg.Tree.Missed(c.Targets[o.index])
+		l.missed++
+		if l.missed <= maxMissed && l.d.cfg.Tree.Missed != nil {
+			l.d.cfg.Tree.Missed(c.Targets[o.index])
 		}
 	}
 }
 
 // scheduleNext records the effect of a host's current order, and sets when to contact it again.
-func (f *follower) scheduleNext(c *fleet.Command, h *host, o outcome, answered bool, now time.Time) {
+func (l *deliveryLoop) scheduleNext(c *fleet.Command, h *host, o outcome, answered bool, now time.Time) {
 	switch {
-	case f.isRoutineQuery(o.kind):
+	case l.isRoutineQuery(o.kind):
 		h.next = now.Add(queryIntervalOf(c))
 	case h.lacksCommand && o.kind == orderRelease:
 		h.next = time.Time{} // deliver without delay
@@ -87,7 +86,7 @@ func (f *follower) scheduleNext(c *fleet.Command, h *host, o outcome, answered b
 		// The release had to be resent directly, although the host was free to start.
 		relayWasLate := o.kind == orderRelease && h.relayed && !h.queued
 		if relayWasLate {
-			f.fanout.noteLateRelease(o.index)
+			l.fanout.noteLateRelease(o.index)
 		}
 		h.next = now.Add(redeliver)
 		h.backoff.Reset()
@@ -100,16 +99,16 @@ func (f *follower) scheduleNext(c *fleet.Command, h *host, o outcome, answered b
 
 // recordResponse updates h from the host's response, and queues any new state or result for the log.
 // It reports whether the host accepted the command or returned its result.
-func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host, o outcome) (answered bool) {
+func (l *deliveryLoop) recordResponse(ctx context.Context, c *fleet.Command, h *host, o outcome) (answered bool) {
 	if o.submitted {
 		return true
 	}
 
 	// With allocates, and most responses log nothing.
-	log := func() *slog.Logger { return f.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index]) }
+	log := func() *slog.Logger { return l.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index]) }
 	if o.reportsLost(c) {
 		log().Warn("host lost a command that it had accepted")
-		if err := f.d.recordLost(ctx, c, o.index); err != nil {
+		if err := l.d.recordLost(ctx, c, o.index); err != nil {
 			log().Warn("failed to record the lost command", "err", err)
 		}
 		return false
@@ -121,12 +120,12 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 
 	switch o.resp.State {
 	case rpc.DeliverAccepted:
-		f.d.recordAccepted(c, o.index, fleet.InProgress, o.resp.Reason)
+		l.d.recordAccepted(c, o.index, fleet.InProgress, o.resp.Reason)
 		return true
 	case rpc.DeliverStaged:
 		// The host has the command, but has not started it. As the response to a delivery after a stop,
 		// that makes it safe to cancel. As the response to a release, it means that the host is busy.
-		f.d.recordAccepted(c, o.index, fleet.Staged, "")
+		l.d.recordAccepted(c, o.index, fleet.Staged, "")
 		h.notStarted = o.kind == orderDeliver && o.stopped
 		h.queued = o.kind == orderRelease
 		return o.kind == orderDeliver // a release is resent until the command starts
@@ -142,7 +141,7 @@ func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host
 			log().Warn("host refused command without a signed result, retrying", "order", o.kind, "reason", o.resp.Reason)
 			return false
 		}
-		if err := f.d.submit(ctx, c, c.Targets[o.index], o.resp.Result, o.resp.Detail, nil); err != nil {
+		if err := l.d.submit(ctx, c, c.Targets[o.index], o.resp.Result, o.resp.Detail, nil); err != nil {
 			log().Warn("failed to accept result from host", "order", o.kind, "err", err)
 			return false
 		}

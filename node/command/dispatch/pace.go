@@ -106,11 +106,11 @@ func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled 
 
 // releaseNext proposes the next release if one is due, and returns how long to wait before
 // checking again.
-func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (time.Duration, error) {
-	f.heldBack = 0
-	f.suspects = nil
+func (l *deliveryLoop) releaseNext(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) (time.Duration, error) {
+	l.heldBack = 0
+	l.suspects = nil
 	if c.Count(fleet.Staged) == 0 {
-		return time.Hour, nil // a state change wakes the follower
+		return time.Hour, nil // a state change wakes the delivery loop
 	}
 
 	// The removal of a window or association and the halt of its run are separate entries. No host
@@ -119,40 +119,40 @@ func (f *follower) releaseNext(ctx context.Context, store *state.Store, c *fleet
 		return maxRetry, nil
 	}
 
-	apart := f.mustWaitPredicate(c)
+	apart := l.mustWaitPredicate(c)
 	held := func(index uint32) bool {
-		if f.mustAnswerFirst(c, index, now) {
-			f.suspects = append(f.suspects, index)
+		if l.mustAnswerFirst(c, index, now) {
+			l.suspects = append(l.suspects, index)
 			return true
 		}
-		return f.isDeliverySuspended(c, index) || apart(c.Targets[index])
+		return l.isDeliverySuspended(c, index) || apart(c.Targets[index])
 	}
-	next, heldBack := nextTargetsToRelease(c, &f.rows, now.UnixNano(), held)
-	f.heldBack = heldBack
+	next, heldBack := nextTargetsToRelease(c, &l.rows, now.UnixNano(), held)
+	l.heldBack = heldBack
 
 	if len(next) == 0 || now.UnixNano() >= c.NotAfter {
-		f.turnAt = time.Time{}
-		return maxRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
+		l.turnAt = time.Time{}
+		return maxRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the delivery loop
 	}
 
 	// Unless this turn already fills every slot, wait once for more targets to join it. In a large
 	// command, the pause between steps has done that.
 	maxConcurrency, _ := c.Limits()
-	batched := len(next) >= maxConcurrency || f.stepPause(c) >= turnBatch
-	if f.turnAt.IsZero() && !batched {
-		f.turnAt = now.Add(turnBatch)
+	batched := len(next) >= maxConcurrency || l.stepPause(c) >= turnBatch
+	if l.turnAt.IsZero() && !batched {
+		l.turnAt = now.Add(turnBatch)
 	}
-	if now.Before(f.turnAt) {
-		return f.turnAt.Sub(now), nil
+	if now.Before(l.turnAt) {
+		return l.turnAt.Sub(now), nil
 	}
 
-	f.turnAt = time.Time{}
-	a, err := f.d.cfg.Propose(ctx, &entry.Release{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Indexes: next})
+	l.turnAt = time.Time{}
+	a, err := l.d.cfg.Propose(ctx, &entry.Release{Stamp: now.UnixNano(), Command: c.ID, Attempt: c.Attempt, Indexes: next})
 	if err = cmp.Or(err, a.Err); err != nil {
-		f.turnAt = now.Add(time.Second)
+		l.turnAt = now.Add(time.Second)
 		return time.Second, fmt.Errorf("release: %w", err)
 	}
-	f.d.cfg.Logger.Debug("targets released", "command", c.ID, "targets", len(next))
+	l.d.cfg.Logger.Debug("targets released", "command", c.ID, "targets", len(next))
 	return maxRetry, nil
 }
 
@@ -170,15 +170,15 @@ func sourceRemoved(store *state.Store, c *fleet.Command) bool {
 }
 
 // isDeliverySuspended reports whether deliveries to a target are suspended.
-func (f *follower) isDeliverySuspended(c *fleet.Command, index uint32) bool {
-	return f.d.cfg.Hold != nil && f.d.cfg.Hold(c.Targets[index])
+func (l *deliveryLoop) isDeliverySuspended(c *fleet.Command, index uint32) bool {
+	return l.d.cfg.Hold != nil && l.d.cfg.Hold(c.Targets[index])
 }
 
 // mustWaitPredicate returns a predicate, valid for one scheduling pass, for the targets that must wait for
 // other hosts to finish; see Config.Apart. It never returns nil.
-func (f *follower) mustWaitPredicate(c *fleet.Command) func(fleet.NodeID) bool {
-	if f.d.cfg.Apart != nil {
-		if apart := f.d.cfg.Apart(c); apart != nil {
+func (l *deliveryLoop) mustWaitPredicate(c *fleet.Command) func(fleet.NodeID) bool {
+	if l.d.cfg.Apart != nil {
+		if apart := l.d.cfg.Apart(c); apart != nil {
 			return apart
 		}
 	}
@@ -186,10 +186,10 @@ func (f *follower) mustWaitPredicate(c *fleet.Command) func(fleet.NodeID) bool {
 }
 
 // releaseViaRelays sends releases through the relay tree and returns the targets to contact directly.
-func (f *follower) releaseViaRelays(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
+func (l *deliveryLoop) releaseViaRelays(store *state.Store, c *fleet.Command, indexes []uint32) (direct []uint32, err error) {
 	for released, all := range groupByReleaseStamp(store, c, indexes) {
-		rest, err := f.sendViaTree(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
-			signed, err := f.d.cfg.SignRelease(c, released, some)
+		rest, err := l.sendViaTree(all, ticket.MaxReleased, func(some []uint32) (*rpc.CarryDown, error) {
+			signed, err := l.d.cfg.SignRelease(c, released, some)
 			return &rpc.CarryDown{Release: signed}, err
 		})
 		if err != nil {
@@ -220,18 +220,18 @@ func groupByReleaseStamp(store *state.Store, c *fleet.Command, indexes []uint32)
 }
 
 // release sends a signed release directly to the targets at indexes. The outcomes go to handleOutcome.
-func (f *follower) release(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
+func (l *deliveryLoop) release(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
 	for released, all := range groupByReleaseStamp(store, c, indexes) {
 		for some := range slices.Chunk(all, ticket.MaxReleased) {
-			signed, err := f.d.cfg.SignRelease(c, released, some)
+			signed, err := l.d.cfg.SignRelease(c, released, some)
 			if err != nil {
 				return releaseError(err)
 			}
 			for _, index := range some {
 				req := &rpc.ReleaseRequest{Release: signed}
-				req.Trust = f.host(index).takeTrustUpdate(store)
-				f.send(ctx, outcome{index: index, kind: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
-					return f.d.cfg.Release(ctx, c.Targets[index], req)
+				req.Trust = l.host(index).takeTrustUpdate(store)
+				l.send(ctx, outcome{index: index, kind: orderRelease}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+					return l.d.cfg.Release(ctx, c.Targets[index], req)
 				})
 			}
 		}

@@ -375,7 +375,7 @@ func TestPaceAgainstModel(t *testing.T) {
 type pacing struct {
 	*model
 	dice     *rand.Rand
-	leader   *follower       // what the leaders remember besides the log
+	leader   *deliveryLoop   // what the leaders remember besides the log
 	inFlight []pacingMessage // from leaders to hosts
 }
 
@@ -392,7 +392,7 @@ func paceOnce(t *testing.T, w *world, seed uint64) *model {
 	limit, mayFail := 1+r.IntN(n-1), r.IntN(n)
 	c := w.paced(int(seed)+1, fmt.Sprint(limit), fmt.Sprint(mayFail))
 	m := newModel(t, w, c, seed)
-	p := &pacing{model: m, dice: r, leader: &follower{hosts: map[uint32]*host{}}}
+	p := &pacing{model: m, dice: r, leader: &deliveryLoop{hosts: map[uint32]*host{}}}
 
 	old := w.store().Snapshot()
 	for w.store().Command(c.ID).Open() {

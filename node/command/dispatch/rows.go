@@ -1,7 +1,7 @@
 package dispatch
 
 // Most rows of a large command need no attention: they have finished, or wait for their release.
-// The follower keeps an index of the others, and rereads only the shards that have changed. The
+// The delivery loop keeps an index of the others, and rereads only the shards that have changed. The
 // index depends on nothing but committed rows, so time and hosts' answers cannot make it stale.
 
 import (
@@ -19,7 +19,7 @@ type rowIndex struct {
 
 // shardIndex is the part of a rowIndex for one shard. Its rows belong to the store.
 type shardIndex struct {
-	active   []*fleet.Invocation // rows whose hosts may need an order; see follower.order
+	active   []*fleet.Invocation // rows whose hosts may need an order; see deliveryLoop.order
 	staged   []*fleet.Invocation // rows that wait for their release
 	finished int                 // final rows that had been released
 }

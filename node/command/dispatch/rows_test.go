@@ -17,7 +17,7 @@ import (
 // A step never sees a row that the index leaves out.
 func TestIndexHasEveryRowWithAnOrder(t *testing.T) {
 	c := &fleet.Command{Turns: true}
-	var f follower
+	var f deliveryLoop
 	for s := fleet.Pending; s.Valid(); s++ {
 		for _, released := range []int64{0, 1} {
 			rows := []fleet.Invocation{{State: s, Released: released}}

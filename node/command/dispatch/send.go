@@ -1,7 +1,6 @@
 package dispatch
 
-// This file sends requests (orders) directly to the targets of a command. A follower is the leader's
-// delivery loop for one command, not a Raft follower.
+// This file sends requests (orders) directly to the targets of a command.
 //
 // A delivery includes the ticket, which is the voters' signed permission to run the command, and a
 // Merkle path that proves that the host is a target. The voters sign only shortly after a signing
@@ -23,83 +22,83 @@ import (
 )
 
 // deliver sends the command to one host. The outcome goes to handleOutcome.
-func (f *follower) deliver(ctx context.Context, store *state.Store, c *fleet.Command, index uint32) {
+func (l *deliveryLoop) deliver(ctx context.Context, store *state.Store, c *fleet.Command, index uint32) {
 	req := &rpc.DeliverRequest{
-		Ticket:       f.ticket,
+		Ticket:       l.ticket,
 		Index:        index,
-		Path:         f.merkleTree(c).Path(int(index)),
+		Path:         l.merkleTree(c).Path(int(index)),
 		Document:     store.Content(c.Document),
 		DocumentName: c.DocumentName,
 		Parameters:   c.Parameters,
 		Operator:     c.Operator,
 	}
-	req.Trust = f.host(index).takeTrustUpdate(store)
+	req.Trust = l.host(index).takeTrustUpdate(store)
 
 	// The delivery deadline does not apply to a host that has accepted the command before.
 	row := store.Invocation(c.ID, index)
-	undelivered := row != nil && row.State == fleet.Pending && !f.host(index).accepted
+	undelivered := row != nil && row.State == fleet.Pending && !l.host(index).accepted
 
 	pending := outcome{index: index, kind: orderDeliver, stopped: c.Stopped()}
-	f.send(ctx, pending, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+	l.send(ctx, pending, func(ctx context.Context) (*rpc.DeliverResponse, error) {
 		if undelivered {
-			return f.d.deliverInTime(ctx, c, req)
+			return l.d.deliverInTime(ctx, c, req)
 		}
-		return f.d.cfg.Deliver(ctx, c.Targets[index], req)
+		return l.d.cfg.Deliver(ctx, c.Targets[index], req)
 	})
 }
 
 // query asks one host for the state of the command. The outcome goes to handleOutcome.
-func (f *follower) query(ctx context.Context, c *fleet.Command, index uint32) {
-	f.send(ctx, outcome{index: index, kind: orderQuery}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
-		return f.d.cfg.Query(ctx, c.Targets[index], &rpc.QueryCommandRequest{Command: c.ID, Attempt: c.Attempt})
+func (l *deliveryLoop) query(ctx context.Context, c *fleet.Command, index uint32) {
+	l.send(ctx, outcome{index: index, kind: orderQuery}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+		return l.d.cfg.Query(ctx, c.Targets[index], &rpc.QueryCommandRequest{Command: c.ID, Attempt: c.Attempt})
 	})
 }
 
 // cancel sends a signed cancellation to the targets at indexes. The outcomes go to handleOutcome.
-func (f *follower) cancel(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
+func (l *deliveryLoop) cancel(ctx context.Context, store *state.Store, c *fleet.Command, indexes []uint32) error {
 	named := indexes
 	if c.Cancelled() {
 		named = nil // one cancellation covers every target
 	}
-	signed, err := f.d.cfg.SignCancel(c, named)
+	signed, err := l.d.cfg.SignCancel(c, named)
 	if err != nil {
 		return fmt.Errorf("cancel: %w", err)
 	}
 
 	for _, index := range indexes {
-		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: f.merkleTree(c).Path(int(index))}
-		req.Trust = f.host(index).takeTrustUpdate(store)
-		f.send(ctx, outcome{index: index, kind: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
-			return f.d.cfg.Cancel(ctx, c.Targets[index], req)
+		req := &rpc.CancelRequest{Cancel: signed, Index: index, Path: l.merkleTree(c).Path(int(index))}
+		req.Trust = l.host(index).takeTrustUpdate(store)
+		l.send(ctx, outcome{index: index, kind: orderCancel}, func(ctx context.Context) (*rpc.DeliverResponse, error) {
+			return l.d.cfg.Cancel(ctx, c.Targets[index], req)
 		})
 	}
 	return nil
 }
 
 // send calls one host in the background as soon as a delivery slot is free.
-func (f *follower) send(ctx context.Context, o outcome, call func(context.Context) (*rpc.DeliverResponse, error)) {
-	h := f.host(o.index)
+func (l *deliveryLoop) send(ctx context.Context, o outcome, call func(context.Context) (*rpc.DeliverResponse, error)) {
+	h := l.host(o.index)
 	orderCtx, stop := context.WithCancel(ctx) // also ends when another order replaces this one
 	h.busy = true
-	h.sentAt = f.d.cfg.Now()
+	h.sentAt = l.d.cfg.Now()
 	h.stop = stop
-	f.busy++
+	l.busy++
 
-	f.wg.Go(func() {
+	l.wg.Go(func() {
 		defer stop()
 		select {
-		case f.d.slots <- struct{}{}:
+		case l.d.slots <- struct{}{}:
 			callCtx, cancel := context.WithTimeout(orderCtx, deliverTimeout)
 			o.resp, o.err = call(callCtx)
 			cancel()
-			<-f.d.slots
+			<-l.d.slots
 		case <-orderCtx.Done():
 			o.err = orderCtx.Err()
 		}
 
 		select {
-		case f.outcomes <- o:
-		case <-ctx.Done(): // the follower has exited, and relayed outcomes may have filled the channel
+		case l.outcomes <- o:
+		case <-ctx.Done(): // the delivery loop has exited, and relayed outcomes may have filled the channel
 		}
 	})
 }
@@ -116,37 +115,37 @@ func (h *host) takeTrustUpdate(store *state.Store) []byte {
 }
 
 // merkleTree returns the Merkle tree of the targets, building it on first use.
-func (f *follower) merkleTree(c *fleet.Command) *ticket.Tree {
-	if f.tree == nil {
-		f.tree = ticket.NewTree(c.Targets)
+func (l *deliveryLoop) merkleTree(c *fleet.Command) *ticket.Tree {
+	if l.tree == nil {
+		l.tree = ticket.NewTree(c.Targets)
 	}
-	return f.tree
+	return l.tree
 }
 
 // ensureTicket obtains a ticket, proposing a new mint if the newest is too old to sign. It
 // replaces a ticket signed under an older trust.json, which may lack signatures that hosts now
 // require.
-func (f *follower) ensureTicket(ctx context.Context, c *fleet.Command, now time.Time) error {
-	trust := f.d.cfg.Store().Trust().Version
-	if f.ticket != nil && f.mint == c.Mint.N && f.trust == trust {
+func (l *deliveryLoop) ensureTicket(ctx context.Context, c *fleet.Command, now time.Time) error {
+	trust := l.d.cfg.Store().Trust().Version
+	if l.ticket != nil && l.mint == c.Mint.N && l.trust == trust {
 		return nil
 	}
 
-	signed, err := f.d.cfg.Collect(ctx, c)
-	if errors.Is(err, f.d.cfg.StaleMint) {
-		c, err = f.mintAgain(ctx, c, now)
+	signed, err := l.d.cfg.Collect(ctx, c)
+	if errors.Is(err, l.d.cfg.StaleMint) {
+		c, err = l.mintAgain(ctx, c, now)
 		if err != nil {
 			return err
 		}
-		signed, err = f.d.cfg.Collect(ctx, c)
+		signed, err = l.d.cfg.Collect(ctx, c)
 	}
 	if err != nil {
 		return err
 	}
 
-	f.ticket = signed.Encode()
-	f.mint = c.Mint.N
-	f.trust = trust
+	l.ticket = signed.Encode()
+	l.mint = c.Mint.N
+	l.trust = trust
 	return nil
 }
 
@@ -162,13 +161,13 @@ func nextMint(c *fleet.Command, now time.Time) *entry.Mint {
 }
 
 // mintAgain commits a new signing round and returns the updated command.
-func (f *follower) mintAgain(ctx context.Context, c *fleet.Command, now time.Time) (*fleet.Command, error) {
-	a, err := f.d.cfg.Propose(ctx, nextMint(c, now))
+func (l *deliveryLoop) mintAgain(ctx context.Context, c *fleet.Command, now time.Time) (*fleet.Command, error) {
+	a, err := l.d.cfg.Propose(ctx, nextMint(c, now))
 	if err := cmp.Or(err, a.Err); err != nil {
 		return nil, fmt.Errorf("start a new signing round: %w", err)
 	}
 
-	updated := f.d.cfg.Store().Command(c.ID)
+	updated := l.d.cfg.Store().Command(c.ID)
 	if updated == nil {
 		return nil, errors.New("the command no longer exists")
 	}

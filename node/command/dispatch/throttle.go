@@ -1,8 +1,7 @@
 package dispatch
 
-// A follower is the leader's delivery loop for one command, not a Raft follower. Each iteration
-// (step) visits the state (row) of every active target. With thousands of targets, a step for each
-// response would keep the leader busy, so this file adds a pause between steps.
+// Each iteration (step) of a delivery loop visits the state (row) of every active target. With thousands
+// of targets, a step for each response would keep the leader busy, so this file adds a pause between steps.
 //
 // A staged command is rate-controlled: its hosts accept it, and then wait for an order to start,
 // called a release.
@@ -18,18 +17,18 @@ import (
 // throttle pauses between the steps of a large command, so that one step handles many changes. It
 // handles outcomes meanwhile and reports whether there were any. It returns early once half of
 // the direct delivery slots have been freed.
-func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool) {
-	pause := f.stepPause(c)
+func (l *deliveryLoop) throttle(ctx context.Context, c *fleet.Command) (handled bool) {
+	pause := l.stepPause(c)
 	if pause == 0 {
 		return false
 	}
 	over := time.After(pause)
 
-	busyBefore := f.busy
-	for busyBefore-f.busy < maxPerCommand/2 {
+	busyBefore := l.busy
+	for busyBefore-l.busy < maxPerCommand/2 {
 		select {
-		case o := <-f.outcomes:
-			f.handleOutcome(ctx, c, o)
+		case o := <-l.outcomes:
+			l.handleOutcome(ctx, c, o)
 			handled = true
 		case <-over:
 			return handled
@@ -48,12 +47,12 @@ const (
 )
 
 // stepPause returns how long throttle pauses. That grows with the number of rows that a step visits.
-func (f *follower) stepPause(c *fleet.Command) time.Duration {
+func (l *deliveryLoop) stepPause(c *fleet.Command) time.Duration {
 	if len(c.Targets) <= relay.Crowd {
 		return 0
 	}
 
-	forRows := time.Duration(f.rows.countActive()) * pausePerActiveRow
+	forRows := time.Duration(l.rows.countActive()) * pausePerActiveRow
 	if !c.Staged() {
 		return forRows
 	}
@@ -61,6 +60,6 @@ func (f *follower) stepPause(c *fleet.Command) time.Duration {
 	// A pause delays the next releases, so it is much shorter for a command that runs on few hosts at
 	// a time. If many run, it lets their successors share a log entry and a signature.
 	forSlots := min(time.Duration(c.Held())*pausePerBusySlot, maxReleasePause)
-	forHeldBack := time.Duration(f.heldBack) * pausePerHeldBack
+	forHeldBack := time.Duration(l.heldBack) * pausePerHeldBack
 	return max(forRows/10, forSlots, forHeldBack)
 }

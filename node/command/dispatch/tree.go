@@ -7,8 +7,8 @@ package dispatch
 // Relays are ordinary hosts and are not trusted, so targets sign their receipts and results. If a
 // relay fails, the leader contacts its targets directly, and records the failure (blames it).
 //
-// A follower is the leader's delivery loop for one command, not a Raft follower. Where a function
-// takes two contexts, lead lasts as long as the leadership, and ctx as long as that loop.
+// Where a function takes two contexts, lead lasts as long as the leadership, and ctx as long as the
+// command's delivery loop.
 
 import (
 	"cmp"
@@ -66,17 +66,17 @@ func (cfg *TreeConfig) directLimit() int { return cmp.Or(cfg.Direct, MaxDirect) 
 
 // stagedTargets returns the targets that were staged under a previous leader, if there are enough to
 // justify sending their releases through a tree. Building the tree redelivers the command,
-// which is harmless. After deliverViaRelays has tried that and set f.redelivered, the result is nil.
-func (f *follower) stagedTargets(c *fleet.Command) (indexes []uint32) {
-	cfg := f.d.cfg.Tree
-	if cfg == nil || f.fanout != nil || f.redelivered {
+// which is harmless. After deliverViaRelays has tried that and set l.redelivered, the result is nil.
+func (l *deliveryLoop) stagedTargets(c *fleet.Command) (indexes []uint32) {
+	cfg := l.d.cfg.Tree
+	if cfg == nil || l.fanout != nil || l.redelivered {
 		return nil
 	}
 	if !c.Staged() || c.Stopped() || c.Count(fleet.Staged) <= cfg.directLimit() {
 		return nil
 	}
 
-	for row := range f.rows.staged() {
+	for row := range l.rows.staged() {
 		indexes = append(indexes, row.Index)
 	}
 	return indexes
@@ -84,73 +84,73 @@ func (f *follower) stagedTargets(c *fleet.Command) (indexes []uint32) {
 
 // deliverViaRelays builds a relay tree, if there are enough targets, and returns the targets that
 // need direct delivery. ready lists the targets that need the command, and staged is the result of
-// stagedTargets. A follower builds at most one tree, and contacts all other targets directly.
-func (f *follower) deliverViaRelays(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, staged []uint32) (direct []uint32) {
+// stagedTargets. A delivery loop builds at most one tree, and contacts all other targets directly.
+func (l *deliveryLoop) deliverViaRelays(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready, staged []uint32) (direct []uint32) {
 	if len(staged) > 0 {
 		// Try the staged targets only once, even if no tree results. stagedTargets checks this flag.
-		f.redelivered = true
+		l.redelivered = true
 	}
 
-	cfg := f.d.cfg.Tree
-	if cfg == nil || f.fanout != nil || len(ready)+len(staged) <= cfg.directLimit() {
+	cfg := l.d.cfg.Tree
+	if cfg == nil || l.fanout != nil || len(ready)+len(staged) <= cfg.directLimit() {
 		return ready
 	}
 
-	items, direct := f.splitByRoute(c, ready, staged)
+	items, direct := l.splitByRoute(c, ready, staged)
 	plan := Plan(time.Unix(0, c.Created), items, cfg.directLimit())
 	if plan == nil {
 		return ready
 	}
 
-	fan := f.newFanout(lead, ctx, store, c, items)
-	f.markBusy(fan, items)
-	f.fanout = fan
-	f.d.fanoutsMu.Lock()
-	f.d.fanouts[c.ID] = fan
-	f.d.fanoutsMu.Unlock()
+	fan := l.newFanout(lead, ctx, store, c, items)
+	l.markBusy(fan, items)
+	l.fanout = fan
+	l.d.fanoutsMu.Lock()
+	l.d.fanouts[c.ID] = fan
+	l.d.fanoutsMu.Unlock()
 
-	f.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
-	f.d.trees.Go(func() { fan.run(lead, plan) })
+	l.d.cfg.Logger.Debug("sending command through relays", "command", c.ID, "targets", len(items), "relays", len(plan))
+	l.d.trees.Go(func() { fan.run(lead, plan) })
 	return direct
 }
 
 // splitByRoute divides targets into the members of the tree, and those that need direct delivery. A
 // staged target that cannot be in the tree is in neither list, because it already has the command.
-func (f *follower) splitByRoute(c *fleet.Command, ready, staged []uint32) (items []rpc.CarryItem, direct []uint32) {
+func (l *deliveryLoop) splitByRoute(c *fleet.Command, ready, staged []uint32) (items []rpc.CarryItem, direct []uint32) {
 	// A host that may need a newer trust.json, or that has failed as a relay, stays out of the tree.
-	fit := f.d.cfg.Tree.Fit()
+	fit := l.d.cfg.Tree.Fit()
 	canJoinTree := func(index uint32) bool {
 		node := c.Targets[index]
-		return !f.host(index).staleTrust && !f.d.hasFailedAsRelay(node) && fit(node)
+		return !l.host(index).staleTrust && !l.d.hasFailedAsRelay(node) && fit(node)
 	}
 
 	for _, index := range ready {
 		if canJoinTree(index) {
-			items = append(items, f.treeItem(c, index))
+			items = append(items, l.treeItem(c, index))
 		} else {
 			direct = append(direct, index)
 		}
 	}
 	for _, index := range staged {
 		if canJoinTree(index) {
-			items = append(items, f.treeItem(c, index))
+			items = append(items, l.treeItem(c, index))
 		}
 	}
 	return items, direct
 }
 
 // treeItem describes a target for its relay, with the proof that it is a target of the command.
-func (f *follower) treeItem(c *fleet.Command, index uint32) rpc.CarryItem {
-	return rpc.CarryItem{Node: c.Targets[index], Index: index, Path: f.merkleTree(c).Path(int(index))}
+func (l *deliveryLoop) treeItem(c *fleet.Command, index uint32) rpc.CarryItem {
+	return rpc.CarryItem{Node: c.Targets[index], Index: index, Path: l.merkleTree(c).Path(int(index))}
 }
 
-// markBusy records that fan is delivering to the hosts of items, so that the follower does not also
-// deliver directly. If another order supersedes a delivery, the follower calls that host's stop.
-func (f *follower) markBusy(fan *fanout, items []rpc.CarryItem) {
+// markBusy records that fan is delivering to the hosts of items, so that the delivery loop does not also
+// deliver directly. If another order supersedes a delivery, the delivery loop calls that host's stop.
+func (l *deliveryLoop) markBusy(fan *fanout, items []rpc.CarryItem) {
 	for _, item := range items {
-		h := f.host(item.Index)
+		h := l.host(item.Index)
 		h.busy = true
-		h.stop = func() { // runs on the follower's goroutine
+		h.stop = func() { // runs on the delivery loop's goroutine
 			const answered = false
 			fan.settleDelivery(item.Index, answered)
 			h.busy = false
@@ -159,11 +159,11 @@ func (f *follower) markBusy(fan *fanout, items []rpc.CarryItem) {
 }
 
 // newFanout returns a fanout for items. Nothing is sent until run is called.
-func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *fleet.Command, items []rpc.CarryItem) *fanout {
+func (l *deliveryLoop) newFanout(lead, ctx context.Context, store *state.Store, c *fleet.Command, items []rpc.CarryItem) *fanout {
 	fan := &fanout{
-		d:        f.d,
+		d:        l.d,
 		cmd:      c,
-		ticket:   f.d.newBranchTicket(c, f.ticket),
+		ticket:   l.d.newBranchTicket(c, l.ticket),
 		ended:    make(chan struct{}),
 		answered: make(chan struct{}, 1),
 		items:    make(map[uint32]*relayedTarget, len(items)),
@@ -175,20 +175,20 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 	}
 	fan.deliver = func(o outcome) {
 		select {
-		case f.outcomes <- o:
+		case l.outcomes <- o:
 		case <-ctx.Done(): // the command has ended
 		}
 	}
 
 	cfg := relay.ParentConfig{
-		Open:      f.d.cfg.Tree.Open,
+		Open:      l.d.cfg.Tree.Open,
 		OnReports: fan.reportHandler(lead),
 		Lost: func(item rpc.CarryItem, why string) {
 			fan.passFirstOutcome(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
 		OnDetached: fan.detachAll,
 		Failed:     func(failure relay.Failure) { fan.d.recordRelayFailure(failure, c.ID) },
-		Pace:       &f.d.pace,
+		Pace:       &l.d.pace,
 		Targets:    len(c.Targets),
 	}
 	fan.parent = relay.NewParent(cfg, &rpc.CarryOrder{
@@ -201,12 +201,12 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 }
 
 // endFanout shuts down a command's relay tree, if it has one.
-func (f *follower) endFanout(id fleet.CommandID) {
-	if f.fanout == nil {
+func (l *deliveryLoop) endFanout(id fleet.CommandID) {
+	if l.fanout == nil {
 		return
 	}
-	f.d.fanoutsMu.Lock()
-	delete(f.d.fanouts, id)
-	f.d.fanoutsMu.Unlock()
-	close(f.fanout.ended)
+	l.d.fanoutsMu.Lock()
+	delete(l.d.fanouts, id)
+	l.d.fanoutsMu.Unlock()
+	close(l.fanout.ended)
 }

@@ -5,7 +5,7 @@ package dispatch
 // result, or the reason why it did not accept the command. Relays are not trusted, so targets sign
 // their receipts and results.
 //
-// The follower, which is the leader's delivery loop for the command, gets the first outcome for each
+// The delivery loop gets the first outcome for each
 // target. The context lead lasts as long as the leadership.
 
 import (
@@ -86,7 +86,7 @@ func (fan *fanout) handleResult(lead context.Context, child fleet.NodeID, report
 		if fleet.KindOf(err) != fleet.Unavailable {
 			return nil, false
 		}
-		// The leader failed, not the relay. The follower retries directly.
+		// The leader failed, not the relay. The delivery loop retries directly.
 		fan.passFirstOutcome(report.Index, outcome{err: err})
 		return nil, true
 	}
@@ -95,7 +95,7 @@ func (fan *fanout) handleResult(lead context.Context, child fleet.NodeID, report
 	return &pendingAck{result: ticket.ResultIDOf(report.Result), reply: reply}, true
 }
 
-// recordReport updates a target from a report that was not rejected. The follower gets only the
+// recordReport updates a target from a report that was not rejected. The delivery loop gets only the
 // target's first outcome, so a later report that the command has started is recorded here.
 func (fan *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
 	fan.updateTarget(report, child)
@@ -110,7 +110,7 @@ func (fan *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o out
 	}
 }
 
-// passFirstOutcome passes o to the follower if it is the first outcome for the target, and reports
+// passFirstOutcome passes o to the delivery loop if it is the first outcome for the target, and reports
 // whether it was.
 func (fan *fanout) passFirstOutcome(index uint32, o outcome) bool {
 	answered := o.err == nil

@@ -43,7 +43,7 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	if err != nil {
 		return nil, err
 	}
-	if r.Features() < entry.TrustLevel { // all voters must derive the same record
+	if r.Features() < entry.Level8 { // all voters must derive the same record
 		if err := commandbuild.RejectNewBaseline(task); err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func (r *run) bindDocument(b *bound) (err error) {
 	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
 		return window.InField("Parameters", err)
 	}
-	if r.Features() < entry.QuoteLevel {
+	if r.Features() < entry.Level6 {
 		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
 			return window.InField("Document", err)
 		}
@@ -134,7 +134,7 @@ func (r *run) bindDocument(b *bound) (err error) {
 		}
 	}
 
-	if r.Features() >= entry.TrustLevel {
+	if r.Features() >= entry.Level8 {
 		req.Parameters, err = document.MarkQuoting(b.document, req.Parameters)
 		if err != nil {
 			return window.InField("Parameters", err)
@@ -151,11 +151,11 @@ func (r *run) markDryRun(b *bound) {
 
 	// Release 0.3.0 makes real changes during a check (a dry run) if a step has no input "check" of its
 	// own. Mark such a command as needing a newer agent.
-	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
+	checkOnly := r.Features() >= entry.Level6 && document.AsksForCheck(req.Parameters)
 	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
 	}
-	if r.Features() >= entry.PackageCheckLevel {
+	if r.Features() >= entry.Level7 {
 		req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
 	}
 }

@@ -108,7 +108,7 @@ func (r *run) markRollout(b *bound, forCanaries bool) {
 		return
 	}
 	mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
-	mark.Canary = forCanaries && r.Features() >= entry.TrustLevel
+	mark.Canary = forCanaries && r.Features() >= entry.Level8
 	b.req.Parameters[document.Association] = mark.Values()
 }
 
@@ -145,7 +145,7 @@ func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fle
 
 	// Without rounds, the hosts must fit in one command. An association can omit the excess, because
 	// hosts apply it by themselves later. They never do that for a patch installation.
-	hasRounds := r.Features() >= entry.RoundLevel
+	hasRounds := r.Features() >= entry.Level6
 	if !hasRounds && r.association != nil && !b.installs {
 		hosts = r.rolloutHosts(task, b, hosts, first)
 	}

@@ -14,7 +14,7 @@ const maxStepDestinations = 2048 // bytes
 
 // stepDestinations returns the bucket and topic of a runbook's step as a command stores them, or "".
 func (r *run) stepDestinations(s *runbook.Step) (string, error) {
-	if r.Features() < entry.StepDestinationLevel {
+	if r.Features() < entry.Level7 {
 		return "", nil
 	}
 	fields, err := r.book.Destinations(s, r.scope)

@@ -25,9 +25,9 @@ func Calendar(v state.View, version *fleet.DefinitionVersion) (*fleet.Window, *w
 	return w, calendar, err
 }
 
-// CheckSchedule rejects a schedule expression that voters below entry.ScheduleLevel cannot read.
+// CheckSchedule rejects a schedule expression that voters below entry.Level6 cannot read.
 func CheckSchedule(v state.View, expression string) error {
-	if v.Features() < entry.ScheduleLevel && schedule.Extended(expression) {
+	if v.Features() < entry.Level6 && schedule.Extended(expression) {
 		return fleet.Errorf(fleet.Conflict, "the schedule %.80q requires release 0.4.0 on all voters", expression).
 			WithHint("upgrade them: fleet upgrade --help")
 	}

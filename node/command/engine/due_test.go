@@ -8,7 +8,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Below ScheduleLevel, voters must agree with release 0.3.0, which cannot read the schedule.
+// Below Level6, voters must agree with release 0.3.0, which cannot read the schedule.
 func TestScheduleLevel(t *testing.T) {
 	scenarios(t, map[string]func(*world){"LW": func(w *world) {
 		content := hourly(task{})
@@ -18,13 +18,13 @@ func TestScheduleLevel(t *testing.T) {
 		_, _, err := Calendar(w.view(), w.view().Window("w"))
 		testcheck.Error(w.t, err, fleet.Conflict, "requires release 0.4.0")
 
-		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.ScheduleLevel})
+		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 		_, _, err = Calendar(w.view(), w.view().Window("w"))
 		testcheck.NoError(w.t, err)
 	}})
 }
 
-// Below QuoteLevel, voters must agree with release 0.3.0, which rejects the value.
+// Below Level6, voters must agree with release 0.3.0, which rejects the value.
 func TestQuoteLevel(t *testing.T) {
 	w := newWorld(t)
 	w.define("ada", "Document", "say", `{"schemaVersion":"2.2","parameters":{"To":{"type":"String"}},
@@ -34,6 +34,6 @@ func TestQuoteLevel(t *testing.T) {
 	err := Check(w.view(), content, w.view().Operator("ada"))
 	testcheck.Error(t, err, fleet.Invalid, "Document: parameter To: the value contains special characters")
 
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.QuoteLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.NoError(t, Check(w.view(), content, w.view().Operator("ada")))
 }

@@ -11,7 +11,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-func latest(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RunbookLevel}) }
+func latest(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
 
 func runOn(targets string) string {
 	return "{name: run, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Parameters: {commands: [id]}, " + targets + "}}"

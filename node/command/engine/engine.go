@@ -148,7 +148,7 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 // repeatRecord returns an entry that changes nothing in an execution but its Sequence. There is none for a
 // record that is not endorsed, because new signatures would make a forged one count.
 func (r *run) repeatRecord(row *state.Execution) *entry.Derive {
-	if r.Features() < entry.TrustLevel || !r.Endorsed(row) {
+	if r.Features() < entry.Level8 || !r.Endorsed(row) {
 		return nil
 	}
 	r.e = row.Execution
@@ -304,7 +304,7 @@ func (r *run) skipForFreeze() {
 
 // storedCode returns a code for the record, or "" while some voters would not store it.
 func (r *run) storedCode(code fleet.ReasonCode) fleet.ReasonCode {
-	if r.Features() < entry.TrustLevel {
+	if r.Features() < entry.Level8 {
 		return ""
 	}
 	return code

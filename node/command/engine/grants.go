@@ -28,7 +28,7 @@ func Grants(v state.View) (policy.Grants, error) {
 // Apply does not read grants, so this is left to the voters that sign the effect.
 func (r *run) checkGrantedLabels(tags []entry.Tag) error {
 	// Below the level, a voter that checked would derive other records than the rest.
-	if r.Features() < entry.TrustLevel {
+	if r.Features() < entry.Level8 {
 		return nil
 	}
 

@@ -23,7 +23,7 @@ func (w *world) moveDefault(typ, name string, from, to uint32) {
 	w.must(e)
 }
 
-func (w *world) guard() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.GuardLevel}) }
+func (w *world) guard() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
 
 func documentRunning(script string) string {
 	return `{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["` + script + `"]}}]}`
@@ -145,7 +145,7 @@ func labelStep(api, host, labels string) string {
 		", ResourceType: ManagedInstance, ResourceId: " + host + ", " + labels + "}}"
 }
 
-// Each step changes a label so that the sessions on a would no longer be recorded. From GuardLevel on, the
+// Each step changes a label so that the sessions on a would no longer be recorded. From Level6 on, the
 // permission to edit labels is not enough for that.
 func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 	all := map[string]func(*world){}
@@ -211,22 +211,22 @@ func TestLabelStepsRespectGrants(t *testing.T) {
 			"Tags: [{Key: job, Value: backup}]}}",
 	} {
 		all[name+", without the secrets"] = func(w *world) {
-			run(w, entry.TrustLevel, step, labels)
+			run(w, entry.Level8, step, labels)
 			w.want("Failed: label[] Failed", "hosts with the label job=backup may read parameters outside your roles, but operator bob may not")
 			testcheck.Error(w.t, outlookProblem(w, step), fleet.Denied, "job=backup")
 		}
 		all[name+", with the secrets"] = func(w *world) {
-			run(w, entry.TrustLevel, step, labels, secrets)
+			run(w, entry.Level8, step, labels, secrets)
 			w.want("Success: label[] Success")
 			testcheck.NoError(w.t, outlookProblem(w, step))
 		}
 		all[name+", beside voters of 0.5.0"] = func(w *world) {
-			run(w, entry.TrustLevel-1, step, labels)
+			run(w, entry.Level8-1, step, labels)
 			w.want("Success: label[] Success")
 		}
 	}
 	all["another value"] = func(w *world) {
-		run(w, entry.TrustLevel, labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: other}]"), labels)
+		run(w, entry.Level8, labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: other}]"), labels)
 		w.want("Success: label[] Success")
 	}
 	scenarios(t, all)

@@ -18,7 +18,7 @@ const balancerDocument = `{"schemaVersion": "2.2", "mainSteps": [{"action": "fle
 	"inputs": {"path": "/f", "template": true, "content": "{{ range hosts \"role\" }}{{ .Name }}{{ end }}"}}]}`
 
 func (w *world) raiseToDrainLevel() {
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.DrainLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level7})
 }
 
 // The hooks of an association are scripts. They reach the hosts in rollouts and in jobs, and need the
@@ -76,7 +76,7 @@ func (w *world) wantListed(want string) {
 	}
 }
 
-// From DrainLevel on, a job carries the current hosts that its templates list, as far as its owner may see
+// From Level7 on, a job carries the current hosts that its templates list, as far as its owner may see
 // them.
 func TestJobsListHosts(t *testing.T) {
 	rollOut := func(w *world, owner string) {

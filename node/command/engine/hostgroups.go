@@ -22,11 +22,11 @@ import (
 // It includes offline hosts, because voters must agree on the result, and presence is not committed.
 func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, parameters map[string][]string) ([]hosttemplate.Group, error) {
 	// Below the level, voters of different releases would give a host different jobs.
-	if v.Features() < entry.DrainLevel {
+	if v.Features() < entry.Level7 {
 		return nil, nil
 	}
 	selectorsOf := document.HostSelectors
-	if v.Features() < entry.TrustLevel {
+	if v.Features() < entry.Level8 {
 		selectorsOf = document.OldHostSelectors
 	}
 	selectors, err := selectorsOf(d, parameters)
@@ -39,7 +39,7 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 	size := 0
 	for _, selector := range selectors {
 		group := groupOf(hosts, selector)
-		if v.Features() >= entry.TrustLevel {
+		if v.Features() >= entry.Level8 {
 			group = group.WithOnlyIPs()
 		}
 		size += len(wire.MustMarshal(&group))

@@ -9,13 +9,13 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// From TrustLevel, the voters replace an address that is a keyword, which also protects older hosts.
+// From Level8, the voters replace an address that is a keyword, which also protects older hosts.
 func TestVotersDoNotListKeywords(t *testing.T) {
 	d, err := document.Parse([]byte(`{"schemaVersion": "2.2", "mainSteps": [{"action": "fleet:file", "name": "f",
 		"inputs": {"path": "/f", "template": true, "content": "{{ range hosts \"role\" }}allow {{ .Address }};{{ end }}"}}]}`))
 	testcheck.NoError(t, err)
 
-	for level, want := range map[uint32]string{entry.TrustLevel - 1: "all", entry.TrustLevel: "192.0.2.0"} {
+	for level, want := range map[uint32]string{entry.Level8 - 1: "all", entry.Level8: "192.0.2.0"} {
 		w := newWorld(t)
 		w.write(func(txn *state.Txn) {
 			txn.SetFeatures(level, w.stamp())

@@ -231,7 +231,7 @@ func requireCanaries(chosen []*fleet.Node) ([]*fleet.Node, error) {
 // offline, or nil if too few are online. Only the leader vouches for that situation, and it could
 // fake its own success. There are therefore two, so that one of them is honest.
 func (r *run) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
-	if r.association == nil || r.Features() < entry.DrainLevel {
+	if r.association == nil || r.Features() < entry.Level7 {
 		return nil
 	}
 

@@ -1,7 +1,7 @@
 package engine
 
 // A canary that skips every step is idle: it succeeds, but has tested nothing. Hosts get the same
-// parameters, so only those with another operating system can do more. From entry.TrustLevel, they
+// parameters, so only those with another operating system can do more. From entry.Level8, they
 // supply the next canaries. If there are none, the other hosts follow, and skip the steps too.
 
 import (
@@ -20,7 +20,7 @@ func (r *run) nextCanaries(task *fleet.WindowTask, remaining []*fleet.Node, inst
 	if last == nil {
 		return r.canaries(task, remaining, installs)
 	}
-	if !last.Canaries || r.Features() < entry.TrustLevel {
+	if !last.Canaries || r.Features() < entry.Level8 {
 		return nil, nil
 	}
 

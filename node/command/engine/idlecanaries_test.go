@@ -23,7 +23,7 @@ func TestIdleCanaryIsFollowedByAnother(t *testing.T) {
 		"named":   {CanaryHosts: new(named("a"))},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := mixedFleet(t, entry.TrustLevel)
+			w := mixedFleet(t, entry.Level8)
 			w.startWindow(first)
 
 			w.succeedWith(skippedOnlyStep, "a")
@@ -36,7 +36,7 @@ func TestIdleCanaryIsFollowedByAnother(t *testing.T) {
 
 // An association that is only for Linux works there. It becomes active although its first canary was idle.
 func TestMixedFleetPassesItsCanaries(t *testing.T) {
-	w := mixedFleet(t, entry.TrustLevel)
+	w := mixedFleet(t, entry.Level8)
 	w.associate("ada", desired{})
 
 	w.succeedWith(skippedOnlyStep, "a")
@@ -50,7 +50,7 @@ func TestMixedFleetPassesItsCanaries(t *testing.T) {
 
 // Every system skips the task. One canary for each shows that, and the other hosts then follow together.
 func TestEachSystemHasOneIdleCanary(t *testing.T) {
-	w := mixedFleet(t, entry.TrustLevel)
+	w := mixedFleet(t, entry.Level8)
 	w.startWindow(task{Canary: 1})
 
 	w.succeedWith(skippedOnlyStep, "a")
@@ -61,7 +61,7 @@ func TestEachSystemHasOneIdleCanary(t *testing.T) {
 
 // All hosts that could run a change are offline. It must not become active, because they would all apply it.
 func TestIdleCanaryDoesNotVouchForOfflineHosts(t *testing.T) {
-	w := mixedFleet(t, entry.TrustLevel)
+	w := mixedFleet(t, entry.Level8)
 	w.offline = "cd"
 	w.associate("ada", desired{})
 
@@ -74,7 +74,7 @@ func TestIdleCanaryDoesNotVouchForOfflineHosts(t *testing.T) {
 
 // Voters of release 0.5.0 must be able to sign the step that follows an idle canary.
 func TestIdleCanaryPassesBelowTheLevel(t *testing.T) {
-	w := mixedFleet(t, entry.TrustLevel-1)
+	w := mixedFleet(t, entry.Level8-1)
 	w.put("ada", task{Canary: 1})
 	w.tick(time.Hour)
 

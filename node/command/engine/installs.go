@@ -19,7 +19,7 @@ import (
 // If several scheduled times have passed, it returns the most recent one.
 func NextRollout(v state.View, name string, now time.Time) time.Time {
 	version := v.Newest(fleet.AssociationType, name)
-	if version == nil || v.Features() < entry.PatchLevel || v.Paused(fleet.AssociationType, name) {
+	if version == nil || v.Features() < entry.Level6 || v.Paused(fleet.AssociationType, name) {
 		return time.Time{}
 	}
 	a, err := association.Parse(v.DefinedContent(version.Content))
@@ -92,7 +92,7 @@ func (r *run) isAssociationInstall() bool {
 // checkInstalls rejects an association whose document installs patches, unless the voters start it.
 func (r *run) checkInstalls() error {
 	switch {
-	case r.Features() < entry.PatchLevel:
+	case r.Features() < entry.Level6:
 		return association.ErrInstalls
 	case !r.isAssociationInstall():
 		return association.ErrNestedInstall

@@ -15,7 +15,7 @@ import (
 func TestAssociationInstalls(t *testing.T) {
 	const canary, noJobs = "InProgress: apply[a] InProgress", "a! b! c! v!"
 	associate := func(w *world, a desired) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 		w.associate("ada", a)
 	}
 	daily := desired{Patch: fleet.PatchInstall, Schedule: "rate(1 day)"}

@@ -22,7 +22,7 @@ import (
 // the patch groups web and db in turn. Each group has a baseline for each of the systems.
 func newLargeWorld(t *testing.T, level uint32, systems ...string) *world {
 	w := newWorld(t)
-	if level > entry.WindowLevel {
+	if level > entry.Level5 {
 		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
 	}
 
@@ -162,7 +162,7 @@ func TestWindowOnAFullFleet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newLargeWorld(t, entry.RoundLevel, c.systems...)
+			w := newLargeWorld(t, entry.Level6, c.systems...)
 			w.offline = "x"
 			w.put("ada", c.task)
 
@@ -286,7 +286,7 @@ func TestRounds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			run(newLargeWorld(t, entry.RoundLevel, "DEBIAN"))
+			run(newLargeWorld(t, entry.Level6, "DEBIAN"))
 		})
 	}
 }
@@ -295,7 +295,7 @@ func TestRounds(t *testing.T) {
 // upgrade, the approver sees how many there are, and the rollout runs in rounds.
 func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 	testcheck.Long(t)
-	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
+	w := newLargeWorld(t, entry.Level6-1, "DEBIAN")
 	w.role("patch", fleet.AccessRole{
 		Rules:     []fleet.AccessRule{{Operations: []string{policy.SendCommand}}},
 		Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1},
@@ -319,7 +319,7 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 
 	testcheck.Error(t, w.try("wes", req), fleet.Invalid, "PackedInstanceIds requires release 0.4.0")
 
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.NoError(t, w.try("wes", req))
 	if subject := w.approval().Subject; !strings.Contains(subject, `"HostCount":10099`) {
 		t.Errorf("the approvers see %.300s, want a HostCount of 10099", subject)
@@ -332,7 +332,7 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 }
 
 func TestRunbookStepOnAFullFleet(t *testing.T) {
-	w := newLargeWorld(t, entry.RoundLevel)
+	w := newLargeWorld(t, entry.Level6)
 	w.runbook("ada", "{name: all, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, "+
 		"Targets: [{Key: InstanceIds, Values: ['*']}], Parameters: {commands: [date]}}}")
 	w.wantRounds("InProgress: 10100 InProgress", "")
@@ -341,7 +341,7 @@ func TestRunbookStepOnAFullFleet(t *testing.T) {
 // The carried patch document holds the baselines, and has a lower limit than a request.
 func TestRoundsOfANestedPatchDocument(t *testing.T) {
 	testcheck.Long(t)
-	w := newLargeWorld(t, entry.RoundLevel, "DEBIAN")
+	w := newLargeWorld(t, entry.Level6, "DEBIAN")
 	w.define("ada", "Document", "nightly", `{"schemaVersion":"2.2","mainSteps":[{"name":"patch","action":"aws:runDocument",
 		"inputs":{"documentType":"SSMDocument","documentPath":"AWS-RunPatchBaseline","documentParameters":{"Operation":"Scan"}}}]}`)
 	w.offline = "x"
@@ -360,9 +360,9 @@ func TestRoundsOfANestedPatchDocument(t *testing.T) {
 	}
 }
 
-// Below RoundLevel, a task fails if it has too many hosts, or if their IDs make its command too large.
+// Below Level6, a task fails if it has too many hosts, or if their IDs make its command too large.
 func TestNoRoundsBelowTheirLevel(t *testing.T) {
-	w := newLargeWorld(t, entry.RoundLevel-1, "DEBIAN")
+	w := newLargeWorld(t, entry.Level6-1, "DEBIAN")
 	largestAllowed := fleet.WindowTarget{
 		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{"web"}}},
 		ExcludeIds: webHosts(w, 48),
@@ -389,7 +389,7 @@ func webHosts(w *world, n int) (ids []fleet.NodeID) {
 // are.
 func TestSuccessesAreVerifiedOnce(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RoundLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	w.put("ada", task{Patch: fleet.PatchScan, Targets: targets{named("a")}}, task{Priority: 1, Targets: targets{named("b", "c")}})
 	w.tick(time.Hour)
 	w.succeed()

@@ -155,7 +155,7 @@ func (r *run) handovers(d *fleet.Definition, need policy.Request) (all []handove
 func (r *run) noteLeftOut(targets []fleet.WindowTarget, need policy.Request) {
 	limitedOwner := r.owner != nil && r.owner.Limited()
 	byLabels := slices.ContainsFunc(targets, func(t fleet.WindowTarget) bool { return len(t.InstanceIds) == 0 })
-	if r.Features() < entry.CoverageLevel || !limitedOwner || !byLabels {
+	if r.Features() < entry.Level6 || !limitedOwner || !byLabels {
 		return
 	}
 

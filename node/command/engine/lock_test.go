@@ -11,9 +11,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// atRunbookLevel is like scenarios, at entry.RunbookLevel.
+// atRunbookLevel is like scenarios, at entry.Level6.
 func atRunbookLevel(t *testing.T, all map[string]func(*world)) {
-	raise := func(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RunbookLevel}) }
+	raise := func(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
 	scenariosAfter(t, raise, all)
 }
 

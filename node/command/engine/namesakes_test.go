@@ -26,9 +26,9 @@ func TestWindowExcludesANamesake(t *testing.T) {
 		level         uint32
 		written, want string
 	}{
-		"excluded by name":        {entry.TrustLevel, "a", "Success: t1[bcv] Success"},
-		"excluded by ID":          {entry.TrustLevel, string(nodeID("a")), "Success: t1[abcv] Success"},
-		"beside a voter of 0.5.0": {entry.TrustLevel - 1, "a", "Success: t1[abcv] Success"},
+		"excluded by name":        {entry.Level8, "a", "Success: t1[bcv] Success"},
+		"excluded by ID":          {entry.Level8, string(nodeID("a")), "Success: t1[abcv] Success"},
+		"beside a voter of 0.5.0": {entry.Level8 - 1, "a", "Success: t1[abcv] Success"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorldAt(t, c.level)
@@ -45,7 +45,7 @@ func TestWindowExcludesANamesake(t *testing.T) {
 
 // An excluded host is reimaged, and joins again before its old record is removed.
 func TestWindowExcludesAReimagedHost(t *testing.T) {
-	w := newWorldAt(t, entry.TrustLevel)
+	w := newWorldAt(t, entry.Level8)
 	w.put("ada", task{Targets: allExceptA("a")})
 	w.write(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: nodeID("d"), Name: "a", Key: key("d").Public()}) })
 
@@ -56,7 +56,7 @@ func TestWindowExcludesAReimagedHost(t *testing.T) {
 
 // An association excludes host a, which joins again with the ID of d. It must not be assigned to it.
 func TestAssociationExcludesANamesake(t *testing.T) {
-	w := newWorldAt(t, entry.TrustLevel)
+	w := newWorldAt(t, entry.Level8)
 	w.associate("ada", desired{Targets: allExceptA("a")})
 	w.pass()
 

@@ -75,7 +75,7 @@ func (r *run) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	allCounted := step.Counts.Succeeded == c.Count(fleet.Success)
 	verified := !c.Open() && (allCounted || endedWithoutFailure(step)) // the counts omit hosts that skipped every step
-	if !verified || r.Features() < entry.RoundLevel {
+	if !verified || r.Features() < entry.Level6 {
 		r.addVerifiedOutcomes(o, i, c)
 		return
 	}

@@ -102,9 +102,9 @@ func packageOfInputs(inputs map[string]any) Package {
 
 // isUnsafeCheck reports whether an older host would mistake a package's dry run for a real one. The
 // parameter document.PackageCheckNeedsUpgrade prevents that, but voters add it only once all of them
-// support entry.PackageCheckLevel.
+// support entry.Level7.
 func (r *run) isUnsafeCheck(b *bound) bool {
-	if r.Features() >= entry.PackageCheckLevel || !b.document.MayRun(document.ActionConfigurePackage) {
+	if r.Features() >= entry.Level7 || !b.document.MayRun(document.ActionConfigurePackage) {
 		return false
 	}
 	return document.Inspect(b.document, b.req.Parameters).ChecksPackage

@@ -21,7 +21,7 @@ import (
 // usePackages adds the packages that a rollout installs to r.uses. A fixed version has its number as
 // the selector, and the default version has none.
 func (r *run) usePackages(b *bound) {
-	if r.Features() < entry.PackageLevel {
+	if r.Features() < entry.Level7 {
 		return
 	}
 

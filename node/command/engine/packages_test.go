@@ -56,7 +56,7 @@ func (w *world) wantNoOpenRollout() {
 // its rollout has passed.
 func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.PackageLevel, "", "")
+	w.installAgent(entry.Level7, "", "")
 
 	w.putPackage(2)
 	w.wantScheduledDefault(1)
@@ -76,7 +76,7 @@ func TestNewDefaultPackageHasACanary(t *testing.T) {
 
 func TestEarlierLevelsRecordNoPackage(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.PackageLevel-1, "", "")
+	w.installAgent(entry.Level7-1, "", "")
 	w.putPackage(2)
 	w.wantNoOpenRollout()
 	w.wantScheduledDefault(2)
@@ -84,7 +84,7 @@ func TestEarlierLevelsRecordNoPackage(t *testing.T) {
 
 func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.PackageLevel, "", fleet.ScheduleOnce)
+	w.installAgent(entry.Level7, "", fleet.ScheduleOnce)
 	w.putPackage(2)
 	w.wantNoOpenRollout()
 }
@@ -93,7 +93,7 @@ func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 // removed.
 func TestPinnedPackageDoesNotExpire(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.PackageLevel, "1", "")
+	w.installAgent(entry.Level7, "1", "")
 	for version := 2; version <= distributor.MaxVersions+2; version++ {
 		w.putPackage(version)
 	}

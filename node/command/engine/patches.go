@@ -26,7 +26,7 @@ import (
 // versions, and node IDs.
 //
 // Voters of different releases must compute identical records. So anything here that changes a
-// record applies only once the fleet's feature level has reached entry.PatchLevel.
+// record applies only once the fleet's feature level has reached entry.Level6.
 
 // maxPeers is the limit of the patch document's parameter Via.
 const maxPeers = 8
@@ -38,7 +38,7 @@ var ErrPostponed = errors.New("waiting for the reference hosts")
 // release them. They do if the step installs patches or one of its hosts has an installation
 // pending.
 func (r *run) needsLeaderRelease(b *bound, hosts []*fleet.Node) bool {
-	return r.Features() >= entry.PatchLevel && (b.installs || BeingPatched(r.View, hosts))
+	return r.Features() >= entry.Level6 && (b.installs || BeingPatched(r.View, hosts))
 }
 
 // BeingPatched reports whether any of hosts has an unfinished patch installation.
@@ -67,7 +67,7 @@ func IsPatchInstall(v state.View, c *fleet.Command) bool {
 
 // isPatchDocument is like document.Patches, but counts only the documents that all voters know.
 func isPatchDocument(v state.View, name string) bool {
-	if v.Features() < entry.PatchDocumentsLevel {
+	if v.Features() < entry.Level7 {
 		return name == definition.PatchDocument
 	}
 	return document.Patches(name)
@@ -89,8 +89,8 @@ func (r *run) sourceHosts(field string, t *fleet.WindowTarget) ([]*fleet.Node, e
 	hosts := r.selectHosts([]fleet.WindowTarget{*t}, read)
 
 	switch {
-	case r.Features() < entry.PatchLevel:
-		return nil, window.InField(field, entry.ErrPatchLevel)
+	case r.Features() < entry.Level6:
+		return nil, window.InField(field, entry.ErrNeedsLevel6)
 	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
 		return nil, window.InField(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
 	case len(hosts) == 0:

@@ -12,12 +12,12 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// From PatchLevel on, the voters coordinate an installation: its hosts take turns, the canary and the
+// From Level6 on, the voters coordinate an installation: its hosts take turns, the canary and the
 // others get the same versions, and the result considers the reports of both.
 func TestPatchLevel(t *testing.T) {
 	install := task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}}
 	start := func(w *world, tasks ...task) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 		w.put("ada", tasks...)
 		w.tick(time.Hour)
 	}
@@ -78,9 +78,9 @@ func TestUnrunnablePatchTasks(t *testing.T) {
 		}
 	}
 
-	// Reference hosts need PatchLevel.
+	// Reference hosts need Level6.
 	check("on all voters", task{Like: new(named("c"))})
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.NoError(t, problem(task{Like: new(named("c"))}))
 
 	check("Like: no hosts match", task{Like: new(named("gone"))})
@@ -103,11 +103,11 @@ func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"beside voters of 0.5.0": func(w *world) {
-			start(w, entry.TrustLevel-1)
+			start(w, entry.Level8-1)
 			w.want("Failed: p[] Failed", `baseline "Fleet-DebianUnattendedUpgrades" not found`)
 		},
 		"at level 8": func(w *world) {
-			start(w, entry.TrustLevel)
+			start(w, entry.Level8)
 			w.want("InProgress: p[a] InProgress")
 		},
 	})
@@ -124,15 +124,15 @@ func TestNewBuiltInVersionNeedsTheLevel(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"beside voters of 0.5.0": func(w *world) {
-			start(w, entry.TrustLevel-1, "Fleet-HardeningScan")
+			start(w, entry.Level8-1, "Fleet-HardeningScan")
 			w.want("Failed: p[] Failed", "tailoring")
 		},
 		"by its number": func(w *world) {
-			start(w, entry.TrustLevel-1, "Fleet-HardeningScan:2")
+			start(w, entry.Level8-1, "Fleet-HardeningScan:2")
 			w.want("Failed: p[] Failed", "not found in this release")
 		},
 		"at level 8": func(w *world) {
-			start(w, entry.TrustLevel, "Fleet-HardeningScan")
+			start(w, entry.Level8, "Fleet-HardeningScan")
 			w.want("InProgress: p[a] InProgress")
 		},
 	})
@@ -151,11 +151,11 @@ func TestIncompleteSnapshot(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"beside voters of 0.5.0": func(w *world) {
-			run(w, entry.TrustLevel-1)
+			run(w, entry.Level8-1)
 			w.want("Success: p[a] Success, p[b] Success", "1 not fully patched")
 		},
 		"at level 8": func(w *world) {
-			run(w, entry.TrustLevel)
+			run(w, entry.Level8)
 			w.want("Incomplete: p[a] Success, p[b] Incomplete", "the snapshot is incomplete for 1")
 		},
 	})

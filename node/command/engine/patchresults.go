@@ -24,7 +24,7 @@ import (
 // hosts left incomplete.
 func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	stepsFollow := last.Canaries || last.More // the task still has other hosts
-	if r.Features() < entry.PatchLevel || !last.Installs || stepsFollow {
+	if r.Features() < entry.Level6 || !last.Installs || stepsFollow {
 		return
 	}
 	gaps := r.patchGapsOf(last.Task)
@@ -39,7 +39,7 @@ func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
 	if n := gaps.incomplete; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
 	}
-	if n := gaps.snapshots; n > 0 && r.Features() >= entry.TrustLevel {
+	if n := gaps.snapshots; n > 0 && r.Features() >= entry.Level8 {
 		if last.Status == fleet.ExecutionSuccess {
 			last.Status = fleet.ExecutionIncomplete
 		}
@@ -104,7 +104,7 @@ func commonPatterns(lists [][]string) (common []string) {
 
 // remarkOf returns the remark of a host's successful installation, in a way that all voters support.
 func (r *run) remarkOf(row *fleet.Invocation) fleet.PatchRemark {
-	if r.Features() < entry.RemarkLevel {
+	if r.Features() < entry.Level7 {
 		return fleet.ParseLevel6PatchRemark(row.Reason)
 	}
 	return row.Remark()

@@ -10,7 +10,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// From TrustLevel, the voters mark a command whose value an older host would run as code, so that
+// From Level8, the voters mark a command whose value an older host would run as code, so that
 // such a host rejects it. The sender's role need not allow the marker.
 func TestOlderHostsRejectValuesThatNeedQuoting(t *testing.T) {
 	const job = "schemaVersion: '2.2'\nparameters: {V: {type: String}}\n" +
@@ -20,9 +20,9 @@ func TestOlderHostsRejectValuesThatNeedQuoting(t *testing.T) {
 		value string
 		want  bool
 	}{
-		{entry.TrustLevel - 1, "a; reboot", false},
-		{entry.TrustLevel, "a; reboot", true},
-		{entry.TrustLevel, "a b", false},
+		{entry.Level8 - 1, "a; reboot", false},
+		{entry.Level8, "a; reboot", true},
+		{entry.Level8, "a b", false},
 	} {
 		w := newWorld(t)
 		w.write(func(txn *state.Txn) { txn.SetFeatures(c.level, w.stamp()) })

@@ -30,7 +30,7 @@ const patchGroupTag = "Patch Group"
 
 // labelKey returns the label for a key in a runbook, which can also be the key of a tag.
 func (r *run) labelKey(key string) string {
-	if r.Features() < entry.RunbookLevel {
+	if r.Features() < entry.Level6 {
 		return key
 	}
 	return tagkey.Either(key)
@@ -217,7 +217,7 @@ func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (an
 
 		info := instance{InstanceInformation: ssmview.Instance(n, activations)}
 		info.PingStatus = ping
-		if r.Features() >= entry.RunbookLevel {
+		if r.Features() >= entry.Level6 {
 			info.PlatformType = r.in.Platform(n.ID)
 		}
 		list = append(list, info)
@@ -276,7 +276,7 @@ func (r *run) listTags(req *ssm.ListTagsForResourceRequest) (any, error) {
 	}
 
 	tags := ssmview.Tags(n.Labels)
-	if r.Features() >= entry.RunbookLevel {
+	if r.Features() >= entry.Level6 {
 		for i := range tags {
 			tags[i].Key = tagkey.Unescape(tags[i].Key)
 		}

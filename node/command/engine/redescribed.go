@@ -27,7 +27,7 @@ func (r *run) keptRevision() string {
 // activeWithSameUses returns the active rollout if it read the same definitions as r.uses, which must be final.
 func (r *run) activeWithSameUses() *state.Execution {
 	active := r.Rollouts(r.e.Name).Active
-	if r.Features() < entry.TrustLevel || active == nil || !slices.Equal(active.Uses, r.uses) {
+	if r.Features() < entry.Level8 || active == nil || !slices.Equal(active.Uses, r.uses) {
 		return nil
 	}
 	return active

@@ -10,7 +10,7 @@ import (
 
 // An association has run once, and is edited. Only an edit that cannot affect its runs sends no command.
 func TestEditOfAnAssociationThatRunsOnce(t *testing.T) {
-	const level, once = entry.TrustLevel, fleet.ScheduleOnce
+	const level, once = entry.Level8, fleet.ScheduleOnce
 	for name, test := range map[string]struct {
 		level         uint32
 		first, edited desired
@@ -59,7 +59,7 @@ func TestEditOfAnAssociationThatRunsOnce(t *testing.T) {
 // Hosts may not have the active version after a failed change, so going back to it is a real rollout.
 func TestNewDescriptionAfterAFailedRollout(t *testing.T) {
 	w := newWorld(t)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.TrustLevel, w.stamp()) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, w.stamp()) })
 	w.associate("ada", desired{Schedule: fleet.ScheduleOnce})
 	w.pass()
 	w.associate("ada", desired{Schedule: fleet.ScheduleOnce, Script: "false"})
@@ -75,7 +75,7 @@ func TestNewDescriptionAfterAFailedRollout(t *testing.T) {
 // A value that changes together with the description must still reach the hosts.
 func TestNewDescriptionWithANewValue(t *testing.T) {
 	w := newWorld(t)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.TrustLevel, w.stamp()) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, w.stamp()) })
 	w.parameter("/motd", "old")
 	parameters := map[string][]string{"Path": {"/etc/motd"}, "Content": {"{{ssm:/motd}}"}}
 	a := desired{Schedule: fleet.ScheduleOnce, Document: "Fleet-File", Parameters: parameters}

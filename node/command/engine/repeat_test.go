@@ -10,7 +10,7 @@ import (
 
 // A leader asks for the record of a running runbook again. Only its sequence number changes.
 func TestRepeatChangesNothing(t *testing.T) {
-	w := newWorldAt(t, entry.TrustLevel)
+	w := newWorldAt(t, entry.Level8)
 	w.runbook("ada", shell("job", "a", "true"))
 	want := w.execution().Execution
 	want.Sequence++
@@ -25,7 +25,7 @@ func TestRepeatChangesNothing(t *testing.T) {
 // A forged snapshot has brought a record that the current voters did not sign. A leader cannot get their
 // signatures by asking them to repeat it.
 func TestRepeatNeedsAnEndorsedRecord(t *testing.T) {
-	w := newWorldAt(t, entry.TrustLevel)
+	w := newWorldAt(t, entry.Level8)
 	w.runbook("ada", shell("job", "a", "true"))
 	forged := *w.execution()
 	forged.Signatures = nil

@@ -23,7 +23,7 @@ func (r *run) isProtected(s *runbook.Step) bool {
 // isRollback reports whether s, which is running or about to start, is part of a rollback.
 func (r *run) isRollback(s *runbook.Step) bool {
 	failed := r.e.Run.Failure != ""
-	if !failed || r.Features() < entry.TrustLevel {
+	if !failed || r.Features() < entry.Level8 {
 		return false
 	}
 

@@ -45,7 +45,7 @@ func TestStopLetsARollbackFinish(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorldAt(t, entry.TrustLevel)
+			w := newWorldAt(t, entry.Level8)
 			w.runbook("ada", tc.steps...)
 			w.report(fleet.Failed, "a")
 
@@ -72,14 +72,14 @@ func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 		stop  func(*world)
 		want  string
 	}{
-		"a rollback, by force":      {entry.TrustLevel, withRollback, (*world).forceStop, "Failed: deploy[a] Failed, undo[a] Cancelled"},
-		"a rollback, below level 8": {entry.TrustLevel - 1, withRollback, (*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled"},
+		"a rollback, by force":      {entry.Level8, withRollback, (*world).forceStop, "Failed: deploy[a] Failed, undo[a] Cancelled"},
+		"a rollback, below level 8": {entry.Level8 - 1, withRollback, (*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled"},
 		"the alternative to a step that is not critical": {
-			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
+			entry.Level8, []string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
 			(*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled",
 		},
 		"another try": {
-			entry.TrustLevel, []string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
+			entry.Level8, []string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
 			(*world).stopRun, "Failed: deploy[a] Failed, deploy[a] Cancelled",
 		},
 	} {
@@ -99,7 +99,7 @@ func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 
 // A run is stopped during a cleanup step, and the cleanup step that follows still changes its label.
 func TestCleanupStepChangesALabelAfterAStop(t *testing.T) {
-	w := newWorldAt(t, entry.TrustLevel)
+	w := newWorldAt(t, entry.Level8)
 	w.runbook("ada", shell("undo", "a", "true", "isCleanup: true"), addLabel(", isCleanup: true"))
 
 	w.stopRun()

@@ -247,7 +247,7 @@ func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.Exe
 	return "", "", nil
 }
 
-// rolloutHosts returns as many of a step's hosts as one command can name. Below entry.RoundLevel, the
+// rolloutHosts returns as many of a step's hosts as one command can name. Below entry.Level6, the
 // voters cannot split them over several commands. The first step always keeps its canaries. The hosts
 // that are left out apply the revision once it is active.
 func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
@@ -284,8 +284,8 @@ func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator)
 		owner:       owner,
 		in:          Input{Offline: func(fleet.NodeID) bool { return false }},
 	}
-	if r.isAssociationInstall() && v.Features() < entry.PatchLevel {
-		return window.InField("Patch", entry.ErrPatchLevel)
+	if r.isAssociationInstall() && v.Features() < entry.Level6 {
+		return window.InField("Patch", entry.ErrNeedsLevel6)
 	}
 	if err := r.check(); err != nil {
 		return association.WithoutTask(err)

@@ -413,7 +413,7 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 	})
 }
 
-// Below PatchLevel, an association can only scan for patches. At any level, it cannot install them through
+// Below Level6, an association can only scan for patches. At any level, it cannot install them through
 // another document, even if a parameter changes later.
 func TestAssociationsNeverInstallPatches(t *testing.T) {
 	const patcher = `{"schemaVersion":"2.2","parameters":{"Do":{"type":"String","default":"{{ssm:/do}}"}},
@@ -446,7 +446,7 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 	w.want("Failed", "not install")
 	w.wantKept(allKeep1)
 
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.Error(t, check(nested), fleet.Invalid, "through another document")
 }
 

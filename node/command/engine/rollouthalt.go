@@ -27,7 +27,7 @@ const stallTime = 10 * time.Minute
 // lastRolloutCommand returns the command that the rules in this file apply to, or nil. A rollout
 // has one task, so only its last step can be open.
 func (r *run) lastRolloutCommand() *fleet.Command {
-	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 || r.Features() < entry.DrainLevel {
+	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 || r.Features() < entry.Level7 {
 		return nil
 	}
 	step := &r.e.Steps[len(r.e.Steps)-1]

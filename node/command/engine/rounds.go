@@ -1,7 +1,7 @@
 package engine
 
 // A command lists its hosts and must fit in a log entry, which limits their number. From
-// entry.RoundLevel, a task with more hosts runs in rounds: consecutive steps, each with a command
+// entry.Level6, a task with more hosts runs in rounds: consecutive steps, each with a command
 // for some of the hosts. MaxConcurrency and MaxErrors apply to all rounds together. Hosts receive
 // ordinary commands, so older agents need no support for this.
 
@@ -25,7 +25,7 @@ const (
 
 // maxHosts returns how many hosts one command can list.
 func (r *run) maxHosts() int {
-	if r.Features() < entry.RoundLevel {
+	if r.Features() < entry.Level6 {
 		return entry.MaxTargetNodes
 	}
 	return fleet.MaxHosts
@@ -42,7 +42,7 @@ func (r *run) encode(req ssm.SendCommandRequest, ids []string) (_ []byte, err er
 	switch {
 	case len(ids) <= entry.MaxInstanceIDs:
 		req.InstanceIds = ids
-	case r.Features() < entry.RoundLevel:
+	case r.Features() < entry.Level6:
 		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: ids}}
 	default:
 		listed.PackedInstanceIds, err = entry.PackIDs(ids)

@@ -431,7 +431,7 @@ func TestForgedResultsAndHostOutput(t *testing.T) {
 	})
 }
 
-// Below TrackingLevel, voters must agree with release 0.4.0, which sends the command.
+// Below Level7, voters must agree with release 0.4.0, which sends the command.
 func TestTrackingLevel(t *testing.T) {
 	const stored = "{name: two, action: 'aws:runCommand', inputs: {DocumentName: runs, InstanceIds: [b], Parameters: {x: '{{ one.Output }}'}}}"
 	inline := shell("two", "b", `f() { $1; }; f "{{ one.Output }}"`)
@@ -448,11 +448,11 @@ func TestTrackingLevel(t *testing.T) {
 	for name, step := range map[string]string{"inline": inline, "stored": stored} {
 		scenarios(t, map[string]func(*world){
 			name + " below the level": func(w *world) {
-				start(w, entry.TrackingLevel-1, step)
+				start(w, entry.Level7-1, step)
 				w.want("InProgress: one[a] Success, two[b] InProgress")
 			},
 			name + " at the level": func(w *world) {
-				start(w, entry.TrackingLevel, step)
+				start(w, entry.Level7, step)
 				w.want("Failed: one[a] Success, two[] Failed", "$1 comes from a host")
 			},
 		})
@@ -568,7 +568,7 @@ func TestEventDuringARun(t *testing.T) {
 	}
 }
 
-// Below RunbookLevel, voters must agree with release 0.3.0.
+// Below Level6, voters must agree with release 0.3.0.
 func TestRunbookLevel(t *testing.T) {
 	timeOut := func(w *world) {
 		w.runbook("ada", shell("slow", "a", "true"))
@@ -588,10 +588,10 @@ func TestRunbookLevel(t *testing.T) {
 	w.want("Failed: os[] Failed")
 	forcedStop := entry.SignalV1{Action: fleet.SignalForceStop, ExecutionId: w.run}
 	if w.fsm.Try(&entry.Signal{Authority: w.signed("ada", policy.SignalExecution, forcedStop)}).Err == nil {
-		t.Error("a forced stop was accepted below RunbookLevel, want an error")
+		t.Error("a forced stop was accepted below Level6, want an error")
 	}
 
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.RunbookLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	timeOut(w)
 	w.want("TimedOut: slow[a] TimedOut")
 	w.runbook("ada", read("a"))
@@ -603,7 +603,7 @@ func TestRunbookLevel(t *testing.T) {
 // An older host would ignore Check and make the changes, so the command has a parameter that it rejects.
 func TestOlderHostsRejectAnImpliedCheck(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.CheckLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	w.define("ada", "Document", "look",
 		"schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: /f}}]")
 

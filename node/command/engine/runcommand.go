@@ -35,7 +35,7 @@ var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
 // bindStep binds the command of a step, without its hosts.
 func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
 	tracking := document.TrackIndirect
-	if r.Features() < entry.TrackingLevel {
+	if r.Features() < entry.Level7 {
 		tracking = document.TrackDirect
 	}
 
@@ -203,7 +203,7 @@ func (r *run) commandStatus(
 		return fleet.ExecutionCutOff, errStepTimedOut(step)
 	case cancelled:
 		return fleet.ExecutionCancelled, errFinal{errors.New("its command was cancelled")}
-	case onlyTimeouts && r.Features() >= entry.RunbookLevel:
+	case onlyTimeouts && r.Features() >= entry.Level6:
 		return fleet.ExecutionCutOff, err
 	case n.Succeeded == 0 && failures <= tolerated && tolerated > 0:
 		return fleet.ExecutionFailed, fmt.Errorf("%w; %w", err, errNoneSucceeded)

@@ -4,7 +4,7 @@ package engine
 // all of the work. A shortfall is a way in which that is false, such as a failure that a runbook
 // tolerates, or a host that skipped every step.
 //
-// From entry.TrustLevel, a window or runbook with a shortfall ends as Incomplete, with Tolerated set.
+// From entry.Level8, a window or runbook with a shortfall ends as Incomplete, with Tolerated set.
 // The run that started it continues as after a success, and then has that shortfall too.
 
 import (
@@ -20,7 +20,7 @@ import (
 // reportsShortfalls is false for associations and ad hoc rollouts, which judge their hosts by other rules.
 func (r *run) reportsShortfalls() bool {
 	isWindowOrRunbook := r.e.Type == fleet.WindowType || r.e.Type == fleet.RunbookType
-	return isWindowOrRunbook && r.Features() >= entry.TrustLevel
+	return isWindowOrRunbook && r.Features() >= entry.Level8
 }
 
 // reportShortfalls corrects the hosts, reason and status of a run that has just ended. hosts has

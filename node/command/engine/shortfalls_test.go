@@ -71,7 +71,7 @@ func checkShortfalls(t *testing.T, cases map[string]shortfallCase) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(&entry.Features{Stamp: w.stamp(), Level: entry.TrustLevel})
+			w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level8})
 			c.play(w)
 
 			want := fleet.ExecutionIncomplete
@@ -85,7 +85,7 @@ func checkShortfalls(t *testing.T, cases map[string]shortfallCase) {
 
 			// Voters of release 0.5.0 must be able to sign the same record.
 			old := newWorld(t)
-			old.must(&entry.Features{Stamp: old.stamp(), Level: entry.TrustLevel - 1})
+			old.must(&entry.Features{Stamp: old.stamp(), Level: entry.Level8 - 1})
 			c.play(old)
 			if e := old.execution(); e.Status != fleet.ExecutionSuccess || e.Tolerated {
 				t.Errorf("below the feature level, got %s %q, want Success", e.Status, e.Reason)
@@ -295,7 +295,7 @@ func TestRunbookCountsHostsAndSteps(t *testing.T) {
 // A backup that every host skipped has not succeeded, so the task that depends on it must not start.
 func TestSkippedTaskStopsTheWindow(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.TrustLevel})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level8})
 	w.startWindow(task{Name: "backup", Targets: roleWeb, StopOnFailure: true}, task{Name: "migrate", Targets: roleWeb, Priority: 2})
 
 	w.succeedWith(skippedEveryStep, "ab")

@@ -59,7 +59,7 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
 	// All voters must select the same hosts, so the older rules apply until all are upgraded.
 	evaluate := s.Hosts
-	if r.Features() < entry.RunbookLevel {
+	if r.Features() < entry.Level6 {
 		evaluate = s.ReleasedHosts
 	}
 	hosts, err := evaluate(scope)

@@ -47,7 +47,7 @@ func (r *run) nextCommand(
 	b.req.Comment = r.comment(step)
 	setRateControl(task, b, forCanaries, earlier.hosts+len(remaining))
 
-	if r.Features() < entry.RoundLevel {
+	if r.Features() < entry.Level6 {
 		command, err = r.commandFor(b, remaining)
 		return command, remaining, err
 	}
@@ -139,7 +139,7 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 // They apply the association by themselves when they return, but not a patch installation.
 func (r *run) skipsOfflineHosts(b *bound) bool {
 	waitsForThem := b.installs || b.req.TimeoutSeconds > entry.PromptDelivery
-	return r.association != nil && !waitsForThem && r.Features() >= entry.TrustLevel
+	return r.association != nil && !waitsForThem && r.Features() >= entry.Level8
 }
 
 // commandFor completes a copy of a request for its hosts.
@@ -173,7 +173,7 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 		return nil, err
 	}
 	seconds = r.withHookTime(seconds)
-	if r.Features() >= entry.TrustLevel { // below it, voters must reject a timeout of 0 as release 0.5.0 does
+	if r.Features() >= entry.Level8 { // below it, voters must reject a timeout of 0 as release 0.5.0 does
 		seconds = max(seconds, document.MinExecutionSeconds)
 	}
 	request, err := r.encode(*req, ids)

@@ -131,7 +131,7 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 
 // anyNotAttempted reports whether a target of c timed out because fleet was late.
 func (r *run) anyNotAttempted(c *fleet.Command) bool {
-	if r.Features() < entry.ExtendLevel {
+	if r.Features() < entry.Level7 {
 		return false
 	}
 	for row := range r.EachInvocation(c.ID) {

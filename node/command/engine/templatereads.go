@@ -12,12 +12,12 @@ import (
 // the paths of the operator whose permissions the run has.
 func (r *run) checkTemplateReads(b *bound) error {
 	// Below the level, a voter that checked templates would derive other records than the rest.
-	if !r.owner.Limited() || r.Features() < entry.TemplateReadsLevel {
+	if !r.owner.Limited() || r.Features() < entry.Level7 {
 		return nil
 	}
 
 	readsOf := document.TemplateReads
-	if r.Features() < entry.TrustLevel {
+	if r.Features() < entry.Level8 {
 		readsOf = document.OldTemplateReads // hosts then reject param in the templates that it skips
 	}
 	names, err := readsOf(b.document, b.req.Parameters)

@@ -43,30 +43,30 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"a window within the paths": func(w *world) {
-			prepare(w, entry.TemplateReadsLevel, "/db")
+			prepare(w, entry.Level7, "/db")
 			w.put("wes", writeSite)
 			w.tick(time.Hour)
 			w.want("InProgress: t1[ab] InProgress")
 		},
 		"a window": func(w *world) {
-			prepare(w, entry.TemplateReadsLevel, "/web")
+			prepare(w, entry.Level7, "/web")
 			w.put("wes", writeSite)
 			wantWarning(w, fleet.WindowType, "w")
 			w.tick(time.Hour)
 			w.want("Failed: t1[] Failed", "/db/*")
 		},
 		"an association from before the upgrade": func(w *world) {
-			prepare(w, entry.TemplateReadsLevel-1, "/web")
+			prepare(w, entry.Level7-1, "/web")
 			w.associate("wes", desired{Document: "site", FollowDocuments: true})
 			w.pass()
 			w.wantKept("a1 b1")
 
-			setLevel(w, entry.TemplateReadsLevel)
+			setLevel(w, entry.Level7)
 			w.wantKept("a! b!")
 			wantWarning(w, fleet.AssociationType, "s")
 		},
 		"the starter of a runbook": func(w *world) {
-			prepare(w, entry.TemplateReadsLevel, "/web")
+			prepare(w, entry.Level7, "/web")
 			w.runbook("wes", step)
 			w.want("Failed: s[] Failed")
 
@@ -78,7 +78,7 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 			}
 		},
 		"the owner of a runbook": func(w *world) {
-			prepare(w, entry.TemplateReadsLevel, "/web")
+			prepare(w, entry.Level7, "/web")
 			w.define("wes", fleet.RunbookType, "r", book(step))
 			wantWarning(w, fleet.RunbookType, "r")
 		},

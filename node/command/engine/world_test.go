@@ -88,7 +88,7 @@ func newFleet(t *testing.T) *world {
 		},
 	})})
 
-	w.must(&entry.Features{Stamp: stamp, Level: entry.WindowLevel})
+	w.must(&entry.Features{Stamp: stamp, Level: entry.Level5})
 	return w
 }
 

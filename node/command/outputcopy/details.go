@@ -14,7 +14,7 @@ import (
 
 // Keep stores details on this voter. Their hosts keep their own copies.
 func (r *Replicator) Keep(details [][]byte) error {
-	if len(details) > 1 && r.host.Store().Features() >= entry.PackLevel {
+	if len(details) > 1 && r.host.Store().Features() >= entry.Level4 {
 		return r.host.Blobs().CacheAll(details)
 	}
 	for _, d := range details {

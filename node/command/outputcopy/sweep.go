@@ -47,7 +47,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 // packSmallBlobs combines small blobs into larger files. Older releases treat such blobs as
 // missing, so it does nothing until the fleet's feature level excludes those releases.
 func (r *Replicator) packSmallBlobs() {
-	if r.host.Store().Features() < entry.PackLevel {
+	if r.host.Store().Features() < entry.Level4 {
 		return
 	}
 	if err := r.host.Blobs().Pack(); err != nil {

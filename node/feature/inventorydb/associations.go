@@ -35,14 +35,14 @@ type AssociationReport struct {
 
 // AssociationGaps returns an entry for each host that has reported its associations. The value
 // is empty, or explains why the report may not reflect the current state.
-func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, error) {
+func (d *DB) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, error) {
 	gaps := map[fleet.NodeID]string{}
-	now := f.host.Stamp()
+	now := d.host.Stamp()
 	const query = "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?"
 	const colNode, colMade, colProblem = 0, 1, 2
-	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
+	err := d.read(ctx, query, func(s *sqlite3.Stmt) {
 		gap := HostText(s.ColumnText(colProblem))
-		if !isFresh(f.host.Store(), s.ColumnInt64(colMade), now) {
+		if !isFresh(d.host.Store(), s.ColumnInt64(colMade), now) {
 			gap = "the host's last report is out of date"
 		}
 		gaps[fleet.NodeID(s.ColumnText(colNode))] = gap
@@ -51,7 +51,7 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 }
 
 // AssociationReports returns the reports on one association. It reads no rows of the others.
-func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.NodeID]AssociationReport, error) {
+func (d *DB) AssociationReports(ctx context.Context, name string) (map[fleet.NodeID]AssociationReport, error) {
 	reports := map[fleet.NodeID]AssociationReport{}
 	shared := map[int64]AssociationReport{} // by row ID: hosts with the same result share a row
 
@@ -77,7 +77,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 	)
 	const maxCorrections = 1000
 
-	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
+	err := d.read(ctx, query, func(s *sqlite3.Stmt) {
 		rowID := s.ColumnInt64(colRowID)
 		r, ok := shared[rowID]
 		if !ok {
@@ -102,20 +102,20 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
 }
 
 // read runs a statement on the index. If that finds the index damaged, it rebuilds it and tries again.
-func (f *Facts) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), args ...any) error {
-	return f.withOpenIndex(ctx, func() error {
+func (d *DB) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), args ...any) error {
+	return d.withOpenIndex(ctx, func() error {
 		each := func(s *sqlite3.Stmt) error {
 			row(s)
 			return nil
 		}
-		err := f.index.db.run(sql, each, args...)
+		err := d.index.db.run(sql, each, args...)
 		if !isCorrupt(err) {
 			return err
 		}
-		if err := f.rebuild(context.WithoutCancel(ctx), err); err != nil {
+		if err := d.rebuild(context.WithoutCancel(ctx), err); err != nil {
 			return err
 		}
-		return f.index.db.run(sql, each, args...)
+		return d.index.db.run(sql, each, args...)
 	})
 }
 

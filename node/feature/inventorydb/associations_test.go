@@ -10,7 +10,7 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
-func (h *quorumHost) associations(t *testing.T, f *Facts, host string, rows ...inventoryspec.Association) {
+func (h *quorumHost) associations(t *testing.T, f *DB, host string, rows ...inventoryspec.Association) {
 	t.Helper()
 	list, packed := h.report(t, host, map[string]inventoryspec.Content{inventoryspec.AssociationType: inventoryspec.Rows(rows)})
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))

@@ -9,7 +9,7 @@ import (
 )
 
 // formats starts a fleet with a host per package manager. All have the same versions.
-func formats(t testing.TB, managers ...string) (*quorumHost, *Facts) {
+func formats(t testing.TB, managers ...string) (*quorumHost, *DB) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
 	for _, m := range managers {

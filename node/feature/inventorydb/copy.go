@@ -29,34 +29,34 @@ const (
 )
 
 // Answer serves this host's stored reports to other quorum members.
-func (f *Facts) Answer(s *rpc.Server) {
-	rpc.MethodInventories.Handle(s, f.handleInventories)
+func (d *DB) Answer(s *rpc.Server) {
+	rpc.MethodInventories.Handle(s, d.handleInventories)
 }
 
 // handleInventories returns a chunk of the history, some contents, or the next reports.
-func (f *Facts) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
-	resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
+func (d *DB) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	resp := &rpc.InventoriesResponse{Boot: d.boot, Last: req.After}
 	// The caller's position is only valid for the process that issued it.
-	if req.Boot != f.boot {
+	if req.Boot != d.boot {
 		resp.Last = 0
 	}
 
 	switch {
 	case req.Before != 0:
-		return resp, f.withOpenIndex(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
+		return resp, d.withOpenIndex(ctx, func() error { return d.readCopyChunk(day(req.Before), req.Offset, resp) })
 	case len(req.Contents) > 0:
-		return resp, f.addContents(ctx, req.Contents, resp)
+		return resp, d.addContents(ctx, req.Contents, resp)
 	default:
-		return f.awaitReports(ctx, resp)
+		return d.awaitReports(ctx, resp)
 	}
 }
 
 // addContents adds those of the requested contents to resp that are stored and fit.
-func (f *Facts) addContents(ctx context.Context, digests []fleet.Digest, resp *rpc.InventoriesResponse) error {
-	return f.withOpenIndex(ctx, func() error {
+func (d *DB) addContents(ctx context.Context, digests []fleet.Digest, resp *rpc.InventoriesResponse) error {
+	return d.withOpenIndex(ctx, func() error {
 		room := rpc.MaxInventory
-		for _, d := range digests {
-			if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
+		for _, digest := range digests {
+			if packed, err := d.reports.content(digest); err == nil && len(packed) <= room {
 				resp.Contents = append(resp.Contents, packed)
 				room -= len(packed)
 			}
@@ -66,14 +66,14 @@ func (f *Facts) addContents(ctx context.Context, digests []fleet.Digest, resp *r
 }
 
 // awaitReports fills resp with the reports after resp.Last. It waits up to copyWait for one.
-func (f *Facts) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse) (*rpc.InventoriesResponse, error) {
+func (d *DB) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse) (*rpc.InventoriesResponse, error) {
 	wait := time.NewTimer(copyWait)
 	defer wait.Stop()
 	for {
 		// Watch before reading, so that a report that arrives in between is not missed.
-		changed := f.watch()
+		changed := d.watch()
 		before := resp.Last
-		if err := f.appendNewerReports(ctx, resp); err != nil {
+		if err := d.appendNewerReports(ctx, resp); err != nil {
 			return resp, err
 		}
 		if resp.Last != before {
@@ -91,20 +91,20 @@ func (f *Facts) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse)
 }
 
 // appendNewerReports adds as many reports after resp.Last as fit, and advances resp.Last.
-func (f *Facts) appendNewerReports(ctx context.Context, resp *rpc.InventoriesResponse) error {
-	if !f.exists() {
+func (d *DB) appendNewerReports(ctx context.Context, resp *rpc.InventoriesResponse) error {
+	if !d.exists() {
 		return nil
 	}
-	return f.withOpenIndex(ctx, func() error {
+	return d.withOpenIndex(ctx, func() error {
 		room := rpc.MaxInventory
-		return f.reports.forEachAfter(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
+		return d.reports.forEachAfter(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
 			room -= len(raw)
 			if room < 0 {
 				return // this report and all later ones are left for the next request
 			}
 
 			resp.Last = n
-			if f.host.Store().Node(node) != nil { // copyFrom would never get past a removed host
+			if d.host.Store().Node(node) != nil { // copyFrom would never get past a removed host
 				resp.Lists = append(resp.Lists, raw)
 			}
 		})
@@ -112,46 +112,46 @@ func (f *Facts) appendNewerReports(ctx context.Context, resp *rpc.InventoriesRes
 }
 
 // replicate copies reports from the leader until ctx is done.
-func (f *Facts) replicate(ctx context.Context) {
+func (d *DB) replicate(ctx context.Context) {
 	var source fleet.NodeID // the leader that position refers to
 	var position rpc.InventoriesRequest
 	var historyImported day
 
 	for ctx.Err() == nil {
-		leader := f.host.Leader()
+		leader := d.host.Leader()
 		if leader != source {
 			source = leader
 			position = rpc.InventoriesRequest{}
 		}
-		if leader == "" || leader == f.host.ID() {
+		if leader == "" || leader == d.host.ID() {
 			sleep.For(ctx, copyPause)
 			continue
 		}
 
 		var historyErr error
-		if today := dayOf(f.host.Stamp()); historyImported != today {
-			historyErr = f.importLeaderHistory(ctx, leader)
+		if today := dayOf(d.host.Stamp()); historyImported != today {
+			historyErr = d.importLeaderHistory(ctx, leader)
 			if historyErr == nil {
 				historyImported = today
 			}
 		}
 
 		// copyFrom is a long poll, so only a failure needs a pause.
-		copyErr := f.copyFrom(ctx, leader, &position)
+		copyErr := d.copyFrom(ctx, leader, &position)
 		if err := errors.Join(historyErr, copyErr); err != nil {
-			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
+			d.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
 			sleep.For(ctx, copyPause)
 		}
 	}
 }
 
-func (f *Facts) callLeader(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
-	return rpc.MethodInventories.Call(ctx, f.host.QuorumRPC(), rpc.QuorumHost(leader), req)
+func (d *DB) callLeader(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	return rpc.MethodInventories.Call(ctx, d.host.QuorumRPC(), rpc.QuorumHost(leader), req)
 }
 
 // copyFrom stores the leader's next batch of reports. It advances position only if that succeeds.
-func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc.InventoriesRequest) error {
-	resp, err := f.callLeader(ctx, leader, position)
+func (d *DB) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc.InventoriesRequest) error {
+	resp, err := d.callLeader(ctx, leader, position)
 	if err != nil {
 		return err
 	}
@@ -161,26 +161,26 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc
 		if err != nil {
 			return err
 		}
-		node := f.host.Store().Node(list.Node)
+		node := d.host.Store().Node(list.Node)
 		if node == nil { // the next attempt fetches the report again
 			return fleet.Errorf(fleet.Unavailable, "received inventory for %s, which is not in this host's Raft log yet", list.Node)
 		}
 
-		if f.upToDate(list) {
+		if d.upToDate(list) {
 			continue
 		}
-		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
+		if err := list.Verify(d.host.Fleet(), node.Key); err != nil {
 			return err
 		}
 
-		contents, err := f.fetchContents(ctx, leader, list)
+		contents, err := d.fetchContents(ctx, leader, list)
 		if err != nil {
 			return err
 		}
-		if len(inventory.Missing(list, contents, f.Has)) > 0 {
+		if len(inventory.Missing(list, contents, d.Has)) > 0 {
 			continue // the leader has replaced this report with a newer one, which is in a later batch
 		}
-		if err := f.Take(ctx, list, contents); err != nil {
+		if err := d.Take(ctx, list, contents); err != nil {
 			return err
 		}
 	}
@@ -190,11 +190,11 @@ func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc
 }
 
 // fetchContents downloads the parts of a report that this host lacks and the leader still has.
-func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *inventory.Signed) (map[fleet.Digest][]byte, error) {
+func (d *DB) fetchContents(ctx context.Context, leader fleet.NodeID, list *inventory.Signed) (map[fleet.Digest][]byte, error) {
 	contents := map[fleet.Digest][]byte{}
-	missing := inventory.Missing(list, contents, f.Has)
+	missing := inventory.Missing(list, contents, d.Has)
 	for len(missing) > 0 {
-		more, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
+		more, err := d.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
 		if err != nil {
 			return nil, err
 		}
@@ -202,7 +202,7 @@ func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *in
 			contents[fleet.Sum(packed)] = packed
 		}
 
-		still := inventory.Missing(list, contents, f.Has)
+		still := inventory.Missing(list, contents, d.Has)
 		if len(still) == len(missing) {
 			break // the host has sent a newer report, which follows
 		}
@@ -213,8 +213,8 @@ func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *in
 
 // upToDate reports whether the stored report for list's host is at least as new as list. A
 // stored report with a future timestamp does not count as newer.
-func (f *Facts) upToDate(list *inventory.Signed) bool {
-	value, _ := f.held.Load(list.Node)
+func (d *DB) upToDate(list *inventory.Signed) bool {
+	value, _ := d.held.Load(list.Node)
 	stored, ok := value.(held)
 	if !ok {
 		return false
@@ -224,5 +224,5 @@ func (f *Facts) upToDate(list *inventory.Signed) bool {
 	}
 
 	const clockSkew = time.Minute
-	return stored.made > list.Made && stored.made < f.host.Stamp().Add(clockSkew).UnixNano()
+	return stored.made > list.Made && stored.made < d.host.Stamp().Add(clockSkew).UnixNano()
 }

@@ -27,78 +27,78 @@ const keepDays = 366
 
 const copyPattern = "index-%06d.db"
 
-func (f *Facts) copyName(d day) string { return filepath.Join(f.dir, fmt.Sprintf(copyPattern, d)) }
+func (d *DB) copyName(last day) string { return filepath.Join(d.dir, fmt.Sprintf(copyPattern, last)) }
 
 // copies returns the paths of the index copies, newest first.
-func (f *Facts) copies() []string {
-	all, _ := filepath.Glob(filepath.Join(f.dir, "index-*.db")) // the pattern is well formed
+func (d *DB) copies() []string {
+	all, _ := filepath.Glob(filepath.Join(d.dir, "index-*.db")) // the pattern is well formed
 	slices.Sort(all)
 	slices.Reverse(all)
 	return all
 }
 
 // runDailyMaintenance prunes and copies the index, once a day. The caller holds mu.
-func (f *Facts) runDailyMaintenance(ctx context.Context) error {
-	today := dayOf(f.host.Stamp())
-	if f.tidied == today {
+func (d *DB) runDailyMaintenance(ctx context.Context) error {
+	today := dayOf(d.host.Stamp())
+	if d.tidied == today {
 		return nil
 	}
-	old := f.copies()
-	if slices.Contains(old, f.copyName(today)) { // the copy is made after pruning, so that is done too
-		f.tidied = today
+	old := d.copies()
+	if slices.Contains(old, d.copyName(today)) { // the copy is made after pruning, so that is done too
+		d.tidied = today
 		return nil
 	}
 
-	store := f.host.Store()
+	store := d.host.Store()
 	gone := func(node fleet.NodeID) bool { return store.Node(node) == nil && store.Removal(node) != nil }
 	since := today - keepDays
 
 	// If the inventory exceeds its budget, halve the history. Do so only once a day, even if a later
 	// step fails and the maintenance is repeated.
-	used := f.Used()
-	budget := f.host.Disk().Quarter() // the inventory's share of the node's disk budget
-	truncatedToday := f.truncated == today
+	used := d.Used()
+	budget := d.host.Disk().Quarter() // the inventory's share of the node's disk budget
+	truncatedToday := d.truncated == today
 	mustShrink := used > budget && !truncatedToday
 	if mustShrink {
-		f.truncated = today
-		first, err := f.firstDay()
+		d.truncated = today
+		first, err := d.firstDay()
 		if err != nil {
 			return err
 		}
 		daysOfHistory := today - first
 		since = max(since, today-daysOfHistory/2)
-		f.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
+		d.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
 	}
 
 	// The reports and the index are separate databases, so each is pruned even if the other fails.
-	reportsErr := f.reports.forget(gone)
-	indexErr := f.index.pruneHistory(gone, today, since)
+	reportsErr := d.reports.forget(gone)
+	indexErr := d.index.pruneHistory(gone, today, since)
 	if err := errors.Join(reportsErr, indexErr); err != nil {
 		return err
 	}
 
-	if err := f.replaceCopies(old, today); err != nil {
+	if err := d.replaceCopies(old, today); err != nil {
 		return err
 	}
 
-	f.tidied = today
+	d.tidied = today
 	if mustShrink { // rebuild from the compacted copy to free the space
-		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
+		return d.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
 	}
 	return nil
 }
 
 // replaceCopies writes today's copy of the index, and deletes the old ones.
-func (f *Facts) replaceCopies(old []string, today day) error {
+func (d *DB) replaceCopies(old []string, today day) error {
 	// The old copies stay until the new one is complete.
-	tmp := filepath.Join(f.dir, "half.db")
+	tmp := filepath.Join(d.dir, "half.db")
 	if err := remove(tmp); err != nil {
 		return err
 	}
-	if err := f.index.db.run("VACUUM INTO ?", nil, tmp); err != nil {
+	if err := d.index.db.run("VACUUM INTO ?", nil, tmp); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, f.copyName(today)); err != nil {
+	if err := os.Rename(tmp, d.copyName(today)); err != nil {
 		return err
 	}
 	for _, name := range old {
@@ -110,29 +110,29 @@ func (f *Facts) replaceCopies(old []string, today day) error {
 }
 
 // restore creates the index from the newest intact copy. If there is none, the index is empty.
-func (f *Facts) restore() (*index, error) {
-	for _, name := range f.copies() {
-		x, err := f.restoreFrom(name)
+func (d *DB) restore() (*index, error) {
+	for _, name := range d.copies() {
+		x, err := d.restoreFrom(name)
 		if err == nil {
 			return x, nil
 		}
 		if isDiskProblem(err) { // the copy may be intact, and is all that is left of the history
-			return nil, errors.Join(err, remove(f.indexFile()))
+			return nil, errors.Join(err, remove(d.indexFile()))
 		}
 
-		f.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)
-		if err := errors.Join(remove(name), remove(f.indexFile())); err != nil {
-			f.host.Log("facts").Warn("failed to remove an unusable copy of the inventory index", "err", err)
+		d.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)
+		if err := errors.Join(remove(name), remove(d.indexFile())); err != nil {
+			d.host.Log("facts").Warn("failed to remove an unusable copy of the inventory index", "err", err)
 		}
 	}
-	return createIndex(f.indexFile())
+	return createIndex(d.indexFile())
 }
 
-func (f *Facts) restoreFrom(name string) (*index, error) {
-	if err := copyRows(name, f.indexFile()); err != nil {
+func (d *DB) restoreFrom(name string) (*index, error) {
+	if err := copyRows(name, d.indexFile()); err != nil {
 		return nil, err
 	}
-	return openIndex(f.indexFile())
+	return openIndex(d.indexFile())
 }
 
 // forget deletes the reports of removed hosts.

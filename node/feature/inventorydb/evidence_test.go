@@ -22,13 +22,13 @@ var goodScan = inventoryspec.PatchSummary{Product: "Debian12", ScanFormat: "2"}
 
 const missingPatches = "SELECT node FROM patch WHERE State = 'Missing'"
 
-func (h *quorumHost) send(t testing.TB, f *Facts, name string, p parts) {
+func (h *quorumHost) send(t testing.TB, f *DB, name string, p parts) {
 	t.Helper()
 	list, packed := h.report(t, name, p)
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
-func (h *quorumHost) query(t testing.TB, f *Facts, req fleet.QueryInventoryRequest) *fleet.QueryInventoryResult {
+func (h *quorumHost) query(t testing.TB, f *DB, req fleet.QueryInventoryRequest) *fleet.QueryInventoryResult {
 	t.Helper()
 	r, err := f.Query(t.Context(), Question{QueryInventoryRequest: req, Store: h.store, Online: func(id fleet.NodeID) bool { return !h.off[h.store.Node(id).Name] }})
 	testcheck.NoError(t, err)

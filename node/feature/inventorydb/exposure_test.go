@@ -57,7 +57,7 @@ type debian struct {
 	container, old  bool
 }
 
-func (h *quorumHost) debian(t testing.TB, f *Facts, name string, d debian) {
+func (h *quorumHost) debian(t testing.TB, f *DB, name string, d debian) {
 	t.Helper()
 	var rows []inventoryspec.Application
 	for _, p := range d.packages {
@@ -83,14 +83,14 @@ func (h *quorumHost) debian(t testing.TB, f *Facts, name string, d debian) {
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
-func (h *quorumHost) exposure(t testing.TB, f *Facts, req fleet.DescribeExposureRequest) *fleet.DescribeExposureResult {
+func (h *quorumHost) exposure(t testing.TB, f *DB, req fleet.DescribeExposureRequest) *fleet.DescribeExposureResult {
 	t.Helper()
 	r, err := f.Exposure(t.Context(), h.question("", ""), &req)
 	testcheck.NoError(t, err)
 	return r
 }
 
-func (h *quorumHost) wantExposure(t *testing.T, f *Facts, req fleet.DescribeExposureRequest, want string) {
+func (h *quorumHost) wantExposure(t *testing.T, f *DB, req fleet.DescribeExposureRequest, want string) {
 	t.Helper()
 	r, parts := h.exposure(t, f, req), []string{}
 	for _, v := range r.Vulnerabilities {
@@ -114,7 +114,7 @@ const (
 	cveRows              = "SELECT node, CVE, Status, Running FROM cve ORDER BY 1, 2"
 )
 
-func exposedFleet(t *testing.T) (*quorumHost, *Facts) {
+func exposedFleet(t *testing.T) (*quorumHost, *DB) {
 	h := newQuorumHost(t)
 	h.advisories.load(t, "debian-12", sshCVE+" openssh 2", kernelCVE+" linux 6.1.10-1", openCVE+" tar")
 	h.advisories.load(t, advisory.KEV, kernelCVE)

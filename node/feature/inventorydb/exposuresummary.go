@@ -18,7 +18,7 @@ import (
 )
 
 // Exposure summarizes the vulnerabilities of the hosts that q may read.
-func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+func (d *DB) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	var result *fleet.DescribeExposureResult
 	var x *exposure
 
@@ -27,14 +27,14 @@ func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExp
 	q.Query = "SELECT 1"
 	q.Only = req.Only
 	q.before = func(run *queryRun) (err error) {
-		if x, err = run.computeExposure(req.CVE, req.Exploited, f.host.Stamp()); err != nil {
+		if x, err = run.computeExposure(req.CVE, req.Exploited, d.host.Stamp()); err != nil {
 			return err
 		}
 		result, err = x.answer(req)
 		return err
 	}
 
-	answer, err := f.Query(ctx, q)
+	answer, err := d.Query(ctx, q)
 	if err != nil {
 		return nil, err
 	}

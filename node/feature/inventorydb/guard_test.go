@@ -18,7 +18,7 @@ import (
 )
 
 // crowded returns a voter that knows one host with 1,000 packages.
-func crowded(t *testing.T) (*quorumHost, *Facts) {
+func crowded(t *testing.T) (*quorumHost, *DB) {
 	h := newQuorumHost(t)
 	h.enrol(t, "web1", nil)
 	f, _ := h.start(t)

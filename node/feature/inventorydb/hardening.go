@@ -163,9 +163,9 @@ func (q *queryRun) requireRule(nodes []*fleet.Node, rule string, profiles []stri
 }
 
 // HasHardeningScans reports whether any host has reported a hardening scan.
-func (f *Facts) HasHardeningScans(ctx context.Context) (found bool, err error) {
-	if f.exists() {
-		err = f.read(ctx, `SELECT 1 FROM has_scap_summary WHERE "end day" IS NULL LIMIT 1`, func(*sqlite3.Stmt) { found = true })
+func (d *DB) HasHardeningScans(ctx context.Context) (found bool, err error) {
+	if d.exists() {
+		err = d.read(ctx, `SELECT 1 FROM has_scap_summary WHERE "end day" IS NULL LIMIT 1`, func(*sqlite3.Stmt) { found = true })
 	}
 	return found, err
 }

@@ -23,9 +23,9 @@ import (
 // That history is only as trustworthy as the leader, whereas current reports are signed by their hosts.
 
 // firstDay returns the earliest day in the index, or today if the index is empty.
-func (f *Facts) firstDay() (first day, err error) {
-	first = dayOf(f.host.Stamp())
-	err = f.index.db.run("SELECT first FROM host ORDER BY first LIMIT 1", func(s *sqlite3.Stmt) error {
+func (d *DB) firstDay() (first day, err error) {
+	first = dayOf(d.host.Stamp())
+	err = d.index.db.run("SELECT first FROM host ORDER BY first LIMIT 1", func(s *sqlite3.Stmt) error {
 		first = min(first, day(s.ColumnInt64(0)))
 		return nil
 	})
@@ -34,12 +34,12 @@ func (f *Facts) firstDay() (first day, err error) {
 
 // readCopyChunk fills resp with a chunk of the newest index copy, if the history starts
 // earlier than before.
-func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesResponse) error {
-	first, err := f.firstDay()
+func (d *DB) readCopyChunk(before day, offset int64, resp *rpc.InventoriesResponse) error {
+	first, err := d.firstDay()
 	if err != nil {
 		return err
 	}
-	copies := f.copies()
+	copies := d.copies()
 	if first >= before || len(copies) == 0 {
 		return nil // resp.Copy stays 0, which tells the caller that there is nothing to download
 	}
@@ -66,18 +66,18 @@ func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesRes
 }
 
 // importLeaderHistory imports the leader's history, if it goes back further than this host's.
-func (f *Facts) importLeaderHistory(ctx context.Context, leader fleet.NodeID) error {
+func (d *DB) importLeaderHistory(ctx context.Context, leader fleet.NodeID) error {
 	var first day
 	var name string
-	err := f.withOpenIndex(ctx, func() (err error) {
-		name = filepath.Join(f.dir, "other.db")
-		first, err = f.firstDay()
+	err := d.withOpenIndex(ctx, func() (err error) {
+		name = filepath.Join(d.dir, "other.db")
+		first, err = d.firstDay()
 		return errors.Join(err, remove(name)) // an interrupted download may have left the file
 	})
 	if err != nil {
 		return err
 	}
-	oldestKept := dayOf(f.host.Stamp()) - keepDays
+	oldestKept := dayOf(d.host.Stamp()) - keepDays
 	if first <= oldestKept+7 { // older history expires within a week anyway
 		return nil
 	}
@@ -86,31 +86,31 @@ func (f *Facts) importLeaderHistory(ctx context.Context, leader fleet.NodeID) er
 	if err != nil {
 		return err
 	}
-	size, err := f.fetchCopy(ctx, leader, first, file)
+	size, err := d.fetchCopy(ctx, leader, first, file)
 	err = errors.Join(err, file.Close())
 	if err == nil && size > 0 {
-		err = f.withOpenIndex(ctx, func() error { return f.importHistory(ctx, name) })
+		err = d.withOpenIndex(ctx, func() error { return d.importHistory(ctx, name) })
 	}
 	return errors.Join(err, remove(name))
 }
 
 // fetchCopy downloads the leader's index copy. It returns 0 if the copy has no older history,
 // or is too large.
-func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, to io.WriterAt) (size int64, err error) {
-	used := f.Used()
-	diskLimit := min(f.host.Disk().Quarter(), f.host.Disk().Half(used))
+func (d *DB) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, to io.WriterAt) (size int64, err error) {
+	used := d.Used()
+	diskLimit := min(d.host.Disk().Quarter(), d.host.Disk().Half(used))
 	room := (diskLimit - used) / 3 // the import temporarily needs three copies
 
 	var copyDay int64 // detects a new copy during the download
 	for at := int64(0); ; {
-		resp, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
+		resp, err := d.callLeader(ctx, leader, &rpc.InventoriesRequest{Before: int64(before), Offset: at})
 		switch {
 		case err != nil:
 			return 0, err
 		case resp.Copy == 0: // the leader has no older history
 			return 0, nil
 		case resp.Size > room:
-			f.host.Log("facts").Warn("not enough disk space for the leader's inventory history", "bytes", resp.Size, "room", room)
+			d.host.Log("facts").Warn("not enough disk space for the leader's inventory history", "bytes", resp.Size, "room", room)
 			return 0, nil
 		case copyDay != 0 && resp.Copy != copyDay, len(resp.Piece) == 0:
 			return 0, fleet.Errorf(fleet.Unavailable, "download of the inventory index for day %d ended early, at %d of %d bytes", resp.Copy, at, resp.Size)
@@ -129,26 +129,26 @@ func (f *Facts) fetchCopy(ctx context.Context, leader fleet.NodeID, before day, 
 
 // importHistory replaces the history with that of an index from another host or release. An
 // unreadable index changes nothing. The caller holds mu.
-func (f *Facts) importHistory(ctx context.Context, name string) error {
-	imported := filepath.Join(f.dir, "half.db") // a temporary name, until it is complete
+func (d *DB) importHistory(ctx context.Context, name string) error {
+	imported := filepath.Join(d.dir, "half.db") // a temporary name, until it is complete
 	if err := remove(imported); err != nil {
 		return err
 	}
 	if err := copyRows(name, imported); err != nil {
-		f.host.Log("facts").Warn("cannot import inventory history", "file", name, "err", err)
+		d.host.Log("facts").Warn("cannot import inventory history", "file", name, "err", err)
 		return remove(imported)
 	}
 
 	// A rebuild starts from a backup copy and adds the current reports, so make this the only copy.
-	for _, old := range f.copies() {
+	for _, old := range d.copies() {
 		if err := remove(old); err != nil {
 			return err
 		}
 	}
-	if err := os.Rename(imported, f.copyName(dayOf(f.host.Stamp()))); err != nil {
+	if err := os.Rename(imported, d.copyName(dayOf(d.host.Stamp()))); err != nil {
 		return err
 	}
-	return f.rebuild(ctx, errors.New("imported history from another index"))
+	return d.rebuild(ctx, errors.New("imported history from another index"))
 }
 
 // copyRows creates a new index with the rows of another. It copies only rows, because the

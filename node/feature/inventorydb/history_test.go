@@ -29,7 +29,7 @@ func TestHistoryOfANewVoter(t *testing.T) {
 	net := &rpctest.Net{}
 	const id = fleet.NodeID("mi-00000000000000001")
 	net.Serve(t, id, f.Answer)
-	joins := func() (*quorumHost, *Facts, func()) {
+	joins := func() (*quorumHost, *DB, func()) {
 		voter := newQuorumHost(t)
 		voter.store, voter.now, voter.leader = leader.store, leader.now, id
 		voter.rpc = net.Client(t, identity.Peer{Role: fleet.RoleQuorum, Node: "mi-00000000000000002"})
@@ -37,7 +37,7 @@ func TestHistoryOfANewVoter(t *testing.T) {
 		return voter, g, stop
 	}
 	const all = "SELECT name, FullVersion FROM application ORDER BY 1"
-	until := func(voter *quorumHost, g *Facts) {
+	until := func(voter *quorumHost, g *DB) {
 		t.Helper()
 		for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 			if r, err := voter.ask(g, all, ""); err == nil && len(r.Rows) == 2 {

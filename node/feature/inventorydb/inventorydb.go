@@ -46,9 +46,9 @@ type Host interface {
 	Disk() *disk.Budget
 }
 
-// Facts is the inventory store of a quorum member. It is safe for concurrent use. The files
+// DB is the inventory store of a quorum member. It is safe for concurrent use. The files
 // are opened on first use.
-type Facts struct {
+type DB struct {
 	host Host
 	dir  string
 
@@ -73,8 +73,8 @@ type Facts struct {
 const openPause = time.Minute
 
 // New returns the inventory store for h.
-func New(h Host) *Facts {
-	return &Facts{
+func New(h Host) *DB {
+	return &DB{
 		host:       h,
 		boot:       rand.Text(),
 		queryTime:  queryTime,
@@ -91,8 +91,8 @@ type held struct {
 }
 
 // Used returns the total size of the files in bytes.
-func (f *Facts) Used() (bytes int64) {
-	entries, _ := os.ReadDir(f.host.File("facts")) // the directory does not exist before the first report
+func (d *DB) Used() (bytes int64) {
+	entries, _ := os.ReadDir(d.host.File("facts")) // the directory does not exist before the first report
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
 			bytes += info.Size()
@@ -102,120 +102,120 @@ func (f *Facts) Used() (bytes int64) {
 }
 
 // exists reports whether the reports database has been created.
-func (f *Facts) exists() bool {
-	_, err := os.Stat(filepath.Join(f.host.File("facts"), reportsFile))
+func (d *DB) exists() bool {
+	_, err := os.Stat(filepath.Join(d.host.File("facts"), reportsFile))
 	return err == nil
 }
 
 // watch returns a channel that is closed when the next report is stored.
-func (f *Facts) watch() <-chan struct{} {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.changed
+func (d *DB) watch() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.changed
 }
 
 // Run replicates reports from the leader until ctx is done, and then closes the files.
-func (f *Facts) Run(ctx context.Context) error {
+func (d *DB) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { f.watchScans(ctx) })
-	f.replicate(ctx)
+	wg.Go(func() { d.watchScans(ctx) })
+	d.replicate(ctx)
 	wg.Wait()
 
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.ended = true
-	f.close()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.ended = true
+	d.close()
 	return nil
 }
 
-func (f *Facts) close() {
-	log := f.host.Log("facts")
-	if f.index != nil {
-		if err := f.index.close(); err != nil {
+func (d *DB) close() {
+	log := d.host.Log("facts")
+	if d.index != nil {
+		if err := d.index.close(); err != nil {
 			log.Warn("failed to close the inventory index", "err", err)
 		}
 	}
-	if f.reports != nil {
-		if err := f.reports.close(); err != nil {
+	if d.reports != nil {
+		if err := d.reports.close(); err != nil {
 			log.Warn("failed to close the inventory reports database", "err", err)
 		}
 	}
-	f.index, f.reports = nil, nil
+	d.index, d.reports = nil, nil
 }
 
 // open opens both databases. The caller holds mu.
-func (f *Facts) open(ctx context.Context) error {
-	f.close() // the reports database is still open after a failed rebuild
-	f.dir = f.host.File("facts")
-	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+func (d *DB) open(ctx context.Context) error {
+	d.close() // the reports database is still open after a failed rebuild
+	d.dir = d.host.File("facts")
+	if err := os.MkdirAll(d.dir, 0o700); err != nil {
 		return err
 	}
 
-	if err := f.loadOrReplaceReports(ctx); err != nil {
+	if err := d.loadOrReplaceReports(ctx); err != nil {
 		return err
 	}
-	return f.openOrRebuildIndex(ctx)
+	return d.openOrRebuildIndex(ctx)
 }
 
 // loadOrReplaceReports opens the reports database, or starts an empty one if it is damaged.
-func (f *Facts) loadOrReplaceReports(ctx context.Context) error {
-	name := filepath.Join(f.dir, reportsFile)
-	err := f.loadReports(ctx, name)
+func (d *DB) loadOrReplaceReports(ctx context.Context) error {
+	name := filepath.Join(d.dir, reportsFile)
+	err := d.loadReports(ctx, name)
 
 	// Only a damaged file is replaced: after a failure such as a full disk, the reports are still
 	// intact. SQLite returns its generic error for a file whose format or schema it cannot use.
-	invalidFormat := f.reports == nil && errors.Is(err, sqlite3.ERROR)
+	invalidFormat := d.reports == nil && errors.Is(err, sqlite3.ERROR)
 	if !invalidFormat && !isCorrupt(err) {
 		return err
 	}
 
 	// Hosts will resend their reports.
-	f.close()
-	f.held.Clear()
-	f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
+	d.close()
+	d.held.Clear()
+	d.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
 	if err := remove(name); err != nil {
 		return err
 	}
-	return f.loadReports(ctx, name)
+	return d.loadReports(ctx, name)
 }
 
 // openOrRebuildIndex opens the index, or rebuilds it from the reports if it is missing or unusable.
-func (f *Facts) openOrRebuildIndex(ctx context.Context) (err error) {
-	f.index, err = openIndex(f.indexFile())
+func (d *DB) openOrRebuildIndex(ctx context.Context) (err error) {
+	d.index, err = openIndex(d.indexFile())
 	if err == nil {
-		return f.catchUp(ctx)
+		return d.catchUp(ctx)
 	}
-	if _, statErr := os.Stat(f.indexFile()); statErr == nil && isTemporary(err) {
+	if _, statErr := os.Stat(d.indexFile()); statErr == nil && isTemporary(err) {
 		return err // a rebuild would lose the history since its last copy
 	}
 	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
-		if err := f.importHistory(ctx, f.indexFile()); err != nil {
+		if err := d.importHistory(ctx, d.indexFile()); err != nil {
 			return err
 		}
 		// The import rebuilds the index, unless it cannot read the old one.
-		if f.index != nil {
+		if d.index != nil {
 			return nil
 		}
 	}
-	return f.rebuild(ctx, err)
+	return d.rebuild(ctx, err)
 }
 
 // catchUp indexes the stored reports that a crash or a full disk has kept out of the index.
-func (f *Facts) catchUp(ctx context.Context) error {
-	err := f.reports.each(ctx, func(list *inventory.Signed) error {
-		indexed, err := f.index.hasReport(list)
+func (d *DB) catchUp(ctx context.Context) error {
+	err := d.reports.each(ctx, func(list *inventory.Signed) error {
+		indexed, err := d.index.hasReport(list)
 		if indexed || err != nil {
 			return err
 		}
 
-		err = f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		err = d.index.ingest(list, d.reports.content, d.host.Store(), d.host.Stamp())
 		if isCorrupt(err) {
 			return err
 		}
-		return f.skipUnusable(list, err)
+		return d.skipUnusable(list, err)
 	})
 	if isCorrupt(err) {
-		return f.rebuild(ctx, err)
+		return d.rebuild(ctx, err)
 	}
 	return err
 }
@@ -223,68 +223,68 @@ func (f *Facts) catchUp(ctx context.Context) error {
 // skipUnusable takes the result of indexing a report, and returns only a failure that is not the
 // report's fault. One host's report must not keep the others out of the index. Queries list that
 // host as unknown.
-func (f *Facts) skipUnusable(list *inventory.Signed, err error) error {
+func (d *DB) skipUnusable(list *inventory.Signed, err error) error {
 	if err == nil || isSystemFailure(err) {
 		return err
 	}
-	f.host.Log("facts").Warn("cannot index an inventory report", "node", list.Node, "err", err)
+	d.host.Log("facts").Warn("cannot index an inventory report", "node", list.Node, "err", err)
 	return nil
 }
 
 // loadReports opens the reports database, and notes which reports it holds. Opening the index
 // adds any that it lacks, so they need not be sent again.
-func (f *Facts) loadReports(ctx context.Context, name string) (err error) {
-	f.reports, err = openReports(name)
+func (d *DB) loadReports(ctx context.Context, name string) (err error) {
+	d.reports, err = openReports(name)
 	if err != nil {
 		return err
 	}
-	return f.reports.each(ctx, func(list *inventory.Signed) error {
-		f.markHeld(list)
+	return d.reports.each(ctx, func(list *inventory.Signed) error {
+		d.markHeld(list)
 		return nil
 	})
 }
 
 // markHeld notes that a stored report need not be sent again.
-func (f *Facts) markHeld(list *inventory.Signed) {
-	f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
+func (d *DB) markHeld(list *inventory.Signed) {
+	d.held.Store(list.Node, held{list.Digest, list.Made, d.reports.platform(list)})
 }
 
 const reportsFile = "reports.db"
 
-func (f *Facts) indexFile() string { return filepath.Join(f.dir, "index.db") }
+func (d *DB) indexFile() string { return filepath.Join(d.dir, "index.db") }
 
 // rebuild recreates the index from the reports. The caller holds mu, or has not shared f yet.
-func (f *Facts) rebuild(ctx context.Context, why error) error {
+func (d *DB) rebuild(ctx context.Context, why error) error {
 	began := time.Now()
-	if f.index != nil {
-		_ = f.index.close() // the index is being discarded
-		f.index = nil
+	if d.index != nil {
+		_ = d.index.close() // the index is being discarded
+		d.index = nil
 	}
-	if err := remove(f.indexFile()); err != nil {
+	if err := remove(d.indexFile()); err != nil {
 		return err
 	}
 
-	index, err := f.restore()
+	index, err := d.restore()
 	if err != nil {
 		return err
 	}
 
 	hosts := 0
-	err = f.reports.each(ctx, func(list *inventory.Signed) error {
+	err = d.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
-		err := index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
-		return f.skipUnusable(list, err)
+		err := index.ingest(list, d.reports.content, d.host.Store(), d.host.Stamp())
+		return d.skipUnusable(list, err)
 	})
 	if err != nil {
 		_ = index.close() // the first error is more useful
-		return errors.Join(err, remove(f.indexFile()))
+		return errors.Join(err, remove(d.indexFile()))
 	}
-	f.index = index
+	d.index = index
 
 	if hosts == 0 {
 		return nil // initial creation, not worth logging
 	}
-	f.host.Log("facts").Info("rebuilt the inventory index", "why", why, "hosts", hosts, "dur", time.Since(began))
+	d.host.Log("facts").Info("rebuilt the inventory index", "why", why, "hosts", hosts, "dur", time.Since(began))
 	return nil
 }
 
@@ -299,85 +299,85 @@ func remove(name string) error {
 }
 
 // withOpenIndex opens the files if necessary, and runs fn with mu held.
-func (f *Facts) withOpenIndex(ctx context.Context, fn func() error) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.ended {
+func (d *DB) withOpenIndex(ctx context.Context, fn func() error) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ended {
 		return fleet.Errorf(fleet.Unavailable, "this host is stopping")
 	}
 
-	if f.index == nil {
-		if time.Now().Before(f.retryAt) {
-			return f.openErr
+	if d.index == nil {
+		if time.Now().Before(d.retryAt) {
+			return d.openErr
 		}
-		if err := f.open(ctx); err != nil {
-			f.close()
-			f.retryAt = time.Now().Add(openPause)
-			f.openErr = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
-			f.host.Log("facts").Error("failed to open the inventory store", "err", err)
-			return f.openErr
+		if err := d.open(ctx); err != nil {
+			d.close()
+			d.retryAt = time.Now().Add(openPause)
+			d.openErr = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
+			d.host.Log("facts").Error("failed to open the inventory store", "err", err)
+			return d.openErr
 		}
 	}
 	return fn()
 }
 
 // Holds returns the digest of a host's stored report, or zero.
-func (f *Facts) Holds(node fleet.NodeID) fleet.Digest {
-	has, _ := f.held.Load(node)
+func (d *DB) Holds(node fleet.NodeID) fleet.Digest {
+	has, _ := d.held.Load(node)
 	h, _ := has.(held)
 	return h.digest
 }
 
 // Has reports whether the content with this digest is stored.
-func (f *Facts) Has(content fleet.Digest) bool {
+func (d *DB) Has(content fleet.Digest) bool {
 	stored := false
-	err := f.withOpenIndex(context.Background(), func() error {
-		stored = f.reports.has(content)
+	err := d.withOpenIndex(context.Background(), func() error {
+		stored = d.reports.has(content)
 		return nil
 	})
 	return err == nil && stored
 }
 
 // Take stores a verified report. contents supplies the parts that are not stored yet.
-func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
+func (d *DB) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
 	for _, packed := range contents { // unreadable content would make every index rebuild fail
 		if _, err := inventoryspec.Unpack(packed); err != nil {
 			return err
 		}
 	}
 
-	return f.withOpenIndex(ctx, func() error {
-		if err := f.reports.put(list, contents); err != nil {
+	return d.withOpenIndex(ctx, func() error {
+		if err := d.reports.put(list, contents); err != nil {
 			return err
 		}
 
-		err := f.indexReport(ctx, list)
+		err := d.indexReport(ctx, list)
 		if isCorrupt(err) {
-			err = f.rebuild(context.WithoutCancel(ctx), err)
+			err = d.rebuild(context.WithoutCancel(ctx), err)
 		}
-		if isSystemFailure(err) || f.index == nil {
-			f.close() // the next use opens the files again, which indexes the report
+		if isSystemFailure(err) || d.index == nil {
+			d.close() // the next use opens the files again, which indexes the report
 			return err
 		}
 
 		// Any other error is the report's fault, and would recur if it were sent again.
-		f.markHeld(list)
-		close(f.changed)
-		f.changed = make(chan struct{})
+		d.markHeld(list)
+		close(d.changed)
+		d.changed = make(chan struct{})
 		return err
 	})
 }
 
 // indexReport adds a stored report to the index, after the daily copy. The caller holds mu.
-func (f *Facts) indexReport(ctx context.Context, list *inventory.Signed) error {
-	if err := f.runDailyMaintenance(ctx); err != nil {
+func (d *DB) indexReport(ctx context.Context, list *inventory.Signed) error {
+	if err := d.runDailyMaintenance(ctx); err != nil {
 		// There is no index if the maintenance failed while rebuilding it.
-		if isCorrupt(err) || f.index == nil {
+		if isCorrupt(err) || d.index == nil {
 			return err
 		}
-		f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
+		d.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
 	}
-	return f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+	return d.index.ingest(list, d.reports.content, d.host.Store(), d.host.Stamp())
 }
 
 // day is a UTC date, in days since the Unix epoch.

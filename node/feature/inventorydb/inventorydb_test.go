@@ -83,7 +83,7 @@ func (h *quorumHost) report(t testing.TB, name string, contents map[string]inven
 	return list, packed
 }
 
-func (h *quorumHost) packages(t testing.TB, f *Facts, name string, packages ...string) {
+func (h *quorumHost) packages(t testing.TB, f *DB, name string, packages ...string) {
 	t.Helper()
 	var rows []inventoryspec.Application
 	for _, p := range packages {
@@ -95,7 +95,7 @@ func (h *quorumHost) packages(t testing.TB, f *Facts, name string, packages ...s
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
-func (h *quorumHost) start(t testing.TB) (f *Facts, stop func()) {
+func (h *quorumHost) start(t testing.TB) (f *DB, stop func()) {
 	f = New(h)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
@@ -114,7 +114,7 @@ func (h *quorumHost) start(t testing.TB) (f *Facts, stop func()) {
 	return f, stop
 }
 
-func (h *quorumHost) ask(f *Facts, query, at string) (*fleet.QueryInventoryResult, error) {
+func (h *quorumHost) ask(f *DB, query, at string) (*fleet.QueryInventoryResult, error) {
 	return f.Query(context.Background(), h.question(query, at))
 }
 
@@ -125,7 +125,7 @@ func (h *quorumHost) question(query, at string) Question {
 	}
 }
 
-func (h *quorumHost) want(t testing.TB, f *Facts, query, at, want string) {
+func (h *quorumHost) want(t testing.TB, f *DB, query, at, want string) {
 	t.Helper()
 	r, err := h.ask(f, query, at)
 	if err != nil {

@@ -23,7 +23,7 @@ func tableOf(lines ...string) inventoryspec.Content {
 }
 
 // tell enrolls a host with the label role=web, and stores its report.
-func (h *quorumHost) tell(t *testing.T, f *Facts, name string, contents map[string]inventoryspec.Content) {
+func (h *quorumHost) tell(t *testing.T, f *DB, name string, contents map[string]inventoryspec.Content) {
 	t.Helper()
 	h.enrol(t, name, map[string]string{"role": "web", "tier": "1"})
 	list, packed := h.report(t, name, contents)
@@ -32,7 +32,7 @@ func (h *quorumHost) tell(t *testing.T, f *Facts, name string, contents map[stri
 
 // judge runs a query as a compliance rule. verdicts has the hosts that it finds, and then the other
 // hosts that are unknown, each after a question mark.
-func (h *quorumHost) judge(t *testing.T, f *Facts, rule string) (verdicts string, warnings []string) {
+func (h *quorumHost) judge(t *testing.T, f *DB, rule string) (verdicts string, warnings []string) {
 	t.Helper()
 	q := h.question(rule, "")
 	q.ListNodes = true
@@ -56,7 +56,7 @@ func (h *quorumHost) judge(t *testing.T, f *Facts, rule string) (verdicts string
 
 // brokenFleet has the hosts a and b, which both have a failed service, an old package, a full disk, a
 // certificate that is about to expire, a file that anyone can write and an old, unencrypted backup.
-func brokenFleet(t *testing.T) (*quorumHost, *Facts) {
+func brokenFleet(t *testing.T) (*quorumHost, *DB) {
 	h := newQuorumHost(t)
 	h.now = time.Now() // must match SQLite's datetime('now')
 	f, _ := h.start(t)

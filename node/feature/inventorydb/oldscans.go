@@ -16,20 +16,20 @@ import (
 const oldScanDays = 14
 
 // FleetWarnings names the hosts whose patch status comes from an old scan.
-func (f *Facts) FleetWarnings() []fleet.Warning {
-	if w := f.oldScans.Load(); w != nil {
+func (d *DB) FleetWarnings() []fleet.Warning {
+	if w := d.oldScans.Load(); w != nil {
 		return []fleet.Warning{*w}
 	}
 	return nil
 }
 
 // watchScans updates the warning in the background, so that FleetWarnings never waits for a query.
-func (f *Facts) watchScans(ctx context.Context) {
+func (d *DB) watchScans(ctx context.Context) {
 	failed := false // only the first of consecutive failures is logged
 	for sleep.For(ctx, time.Minute) {
-		err := f.checkScans(ctx)
+		err := d.checkScans(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
-			f.host.Log("facts").Warn("cannot check the age of patch scans", "err", err)
+			d.host.Log("facts").Warn("cannot check the age of patch scans", "err", err)
 		}
 		failed = err != nil
 	}
@@ -41,28 +41,28 @@ const scannedBeforeSQL = `SELECT node FROM has_patch_summary JOIN row_patch_summ
 WHERE "end day" IS NULL AND OperationEndTime < ?`
 
 // checkScans sets or clears the warning that FleetWarnings returns.
-func (f *Facts) checkScans(ctx context.Context) error {
-	if !f.exists() {
+func (d *DB) checkScans(ctx context.Context) error {
+	if !d.exists() {
 		return nil // the database has not been created yet
 	}
 
 	var names []string
 	addHost := func(row *sqlite3.Stmt) {
 		id := fleet.NodeID(row.ColumnText(0))
-		if n := f.host.Store().Node(id); n != nil { // a removed host can still have rows
+		if n := d.host.Store().Node(id); n != nil { // a removed host can still have rows
 			names = append(names, n.Name)
 		}
 	}
-	cutoff := f.host.Stamp().Add(-oldScanDays * 24 * time.Hour)
-	if err := f.read(ctx, scannedBeforeSQL, addHost, cutoff.Unix()); err != nil {
+	cutoff := d.host.Stamp().Add(-oldScanDays * 24 * time.Hour)
+	if err := d.read(ctx, scannedBeforeSQL, addHost, cutoff.Unix()); err != nil {
 		return err
 	}
 
 	if names == nil {
-		f.oldScans.Store(nil)
+		d.oldScans.Store(nil)
 		return nil
 	}
 	slices.Sort(names)
-	f.oldScans.Store(new(warning.ScanOld.With(oldScanDays, fleet.FewOf(names))))
+	d.oldScans.Store(new(warning.ScanOld.With(oldScanDays, fleet.FewOf(names))))
 	return nil
 }

@@ -21,14 +21,14 @@ type FailurePeriod struct {
 }
 
 // AssociationFailures returns the periods in which each host has reported an association as failed.
-func (f *Facts) AssociationFailures(ctx context.Context, name string) (map[fleet.NodeID][]FailurePeriod, error) {
+func (d *DB) AssociationFailures(ctx context.Context, name string) (map[fleet.NodeID][]FailurePeriod, error) {
 	const query = `SELECT node, Since, "from day", "end day", made, Version
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
 WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND Status = 'Failed'`
 	const colNode, colSince, colFromDay, colEndDay, colMade, colVersion = 0, 1, 2, 3, 4, 5
 
 	failures := map[fleet.NodeID][]FailurePeriod{}
-	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
+	err := d.read(ctx, query, func(s *sqlite3.Stmt) {
 		period := FailurePeriod{
 			Version: uint32(min(max(s.ColumnInt64(colVersion), 0), math.MaxUint32)),
 			From:    day(s.ColumnInt64(colFromDay)).start(),

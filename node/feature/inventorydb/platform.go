@@ -12,23 +12,23 @@ import (
 
 // OtherPlatform returns Windows or MacOS if a host last reported that platform, and otherwise
 // nothing. It never waits for the index.
-func (f *Facts) OtherPlatform(node fleet.NodeID) string {
-	if platform := f.heldPlatform(node); platform != document.PlatformLinux {
+func (d *DB) OtherPlatform(node fleet.NodeID) string {
+	if platform := d.heldPlatform(node); platform != document.PlatformLinux {
 		return platform
 	}
 	return ""
 }
 
 // Platform returns the PlatformType that a host last reported, or "".
-func (f *Facts) Platform(ctx context.Context, node fleet.NodeID) string {
-	if f.heldPlatform(node) == "" && f.exists() {
-		_ = f.withOpenIndex(ctx, func() error { return nil }) // loads the reports after a restart, and logs a failure
+func (d *DB) Platform(ctx context.Context, node fleet.NodeID) string {
+	if d.heldPlatform(node) == "" && d.exists() {
+		_ = d.withOpenIndex(ctx, func() error { return nil }) // loads the reports after a restart, and logs a failure
 	}
-	return f.heldPlatform(node)
+	return d.heldPlatform(node)
 }
 
-func (f *Facts) heldPlatform(node fleet.NodeID) string {
-	has, _ := f.held.Load(node)
+func (d *DB) heldPlatform(node fleet.NodeID) string {
+	has, _ := d.held.Load(node)
 	h, _ := has.(held)
 	return h.platform
 }

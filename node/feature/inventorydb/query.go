@@ -67,7 +67,7 @@ type Question struct {
 }
 
 // Query runs a read-only SQL query against the index.
-func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult, error) {
+func (d *DB) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult, error) {
 	if q.MaxRows == 0 {
 		q.MaxRows = defaultRows
 	}
@@ -77,32 +77,32 @@ func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryRes
 	if len(q.Query) > queryText || strings.ContainsRune(q.Query, 0) {
 		return nil, fleet.Errorf(fleet.Invalid, "a query must be text of at most %d bytes", queryText)
 	}
-	at, err := parseDay(q.At, dayOf(f.host.Stamp()))
+	at, err := parseDay(q.At, dayOf(d.host.Stamp()))
 	if err != nil {
 		return nil, err
 	}
 
-	release, ok := f.querySlots.Acquire(ctx, q.Caller)
+	release, ok := d.querySlots.Acquire(ctx, q.Caller)
 	if !ok {
 		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
 	}
 	defer release()
 
 	var tables []*table
-	if err := f.withOpenIndex(ctx, func() error {
-		tables = slices.Collect(maps.Values(f.index.tables))
+	if err := d.withOpenIndex(ctx, func() error {
+		tables = slices.Collect(maps.Values(d.index.tables))
 		return nil
 	}); err != nil {
 		return nil, err
 	}
 
-	result, err := f.answer(ctx, q, at, tables)
+	result, err := d.answer(ctx, q, at, tables)
 	if isCorrupt(err) {
-		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
-		if err := f.withOpenIndex(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
+		d.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
+		if err := d.withOpenIndex(ctx, func() error { return d.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
 			return nil, err
 		}
-		return f.answer(ctx, q, at, tables)
+		return d.answer(ctx, q, at, tables)
 	}
 	return result, err
 }
@@ -127,23 +127,23 @@ func parseDay(text string, today day) (*day, error) {
 }
 
 // answer evaluates a query on a connection of its own, within the limits of time and memory.
-func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query timed out after %s", f.queryTime).
+func (d *DB) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, d.queryTime, fleet.Errorf(fleet.Invalid, "the query timed out after %s", d.queryTime).
 		WithHint("narrow the query: filter on name with WHERE, or use fewer tables"))
 	defer cancel()
-	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
+	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), d.indexFile(), toRead)
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}
 	err = db.runAndClose(ctx, func() (err error) {
-		result, err = f.evaluate(ctx, db, q, at, tables)
+		result, err = d.evaluate(ctx, db, q, at, tables)
 		return err
 	})
 	return result, err
 }
 
 // evaluate runs a query on db, and adds the unknown hosts and the warnings to its rows.
-func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+func (d *DB) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &queryRun{
 		db:      db,
@@ -162,7 +162,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		}
 	}
 
-	if err := a.prepareSchema(tables, f.host.Stamp); err != nil {
+	if err := a.prepareSchema(tables, d.host.Stamp); err != nil {
 		return nil, err
 	}
 	if err := a.restrictAndTag(ctx, tables); err != nil {
@@ -181,7 +181,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	if err := db.SetAuthorizer(nil); err != nil {
 		return nil, err
 	}
-	if err := a.addHostCoverage(result, f.host.Stamp()); err != nil {
+	if err := a.addHostCoverage(result, d.host.Stamp()); err != nil {
 		return nil, err
 	}
 

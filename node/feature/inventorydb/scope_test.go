@@ -30,7 +30,7 @@ func (h *quorumHost) scopeOf(prefix string) *Scope {
 }
 
 // outcome returns all that a caller learns from a request.
-func (h *quorumHost) outcome(f *Facts, scope *Scope, req fleet.QueryInventoryRequest) string {
+func (h *quorumHost) outcome(f *DB, scope *Scope, req fleet.QueryInventoryRequest) string {
 	req.ListNodes = true
 	r, err := f.Query(context.Background(), Question{QueryInventoryRequest: req, Store: h.store, Scope: scope, Online: func(fleet.NodeID) bool { return true }})
 	if err != nil {
@@ -41,7 +41,7 @@ func (h *quorumHost) outcome(f *Facts, scope *Scope, req fleet.QueryInventoryReq
 }
 
 // fill has a host report a row of every type. Its text values contain word.
-func (h *quorumHost) fill(t *testing.T, f *Facts, name, word, manager string, at time.Time) {
+func (h *quorumHost) fill(t *testing.T, f *DB, name, word, manager string, at time.Time) {
 	contents := map[string]inventoryspec.Content{
 		"Custom:Rack":    {Attributes: []string{"Room", word + "Column"}, Rows: [][]string{{word, word}}},
 		"Custom:" + word: {Attributes: []string{"Name"}, Rows: [][]string{{word}}},
@@ -67,7 +67,7 @@ func (h *quorumHost) fill(t *testing.T, f *Facts, name, word, manager string, at
 }
 
 // twins returns a fleet of web hosts and n hidden db hosts, and a fleet of the same web hosts alone.
-func twins(t *testing.T, n int) (both, alone *quorumHost, fBoth, fAlone *Facts) {
+func twins(t *testing.T, n int) (both, alone *quorumHost, fBoth, fAlone *DB) {
 	both, alone = newQuorumHost(t), newQuorumHost(t)
 	fBoth, _ = both.start(t)
 	fAlone, _ = alone.start(t)

@@ -12,20 +12,20 @@ import (
 )
 
 // Watch returns a channel that is closed when the next report arrives.
-func (f *Facts) Watch() <-chan struct{} { return f.watch() }
+func (d *DB) Watch() <-chan struct{} { return d.watch() }
 
 // Reported returns when a host made the report that this voter has, in Unix nanoseconds by
 // the host's clock, or 0.
-func (f *Facts) Reported(node fleet.NodeID) int64 {
-	value, _ := f.held.Load(node)
+func (d *DB) Reported(node fleet.NodeID) int64 {
+	value, _ := d.held.Load(node)
 	report, _ := value.(held) // zero if the host has no report
 	return report.made
 }
 
 // HasPatchScans reports whether any host has reported a patch scan.
-func (f *Facts) HasPatchScans(ctx context.Context) (found bool, err error) {
-	if f.exists() {
-		err = f.read(ctx, "SELECT 1 FROM has_patch_summary LIMIT 1", func(*sqlite3.Stmt) { found = true })
+func (d *DB) HasPatchScans(ctx context.Context) (found bool, err error) {
+	if d.exists() {
+		err = d.read(ctx, "SELECT 1 FROM has_patch_summary LIMIT 1", func(*sqlite3.Stmt) { found = true })
 	}
 	return found, err
 }
@@ -38,8 +38,8 @@ WHERE node = ? AND "end day" IS NULL`
 // PatchHarm returns the problems that patching has left on a host, according to its last report.
 // drained is why the host is still out of service, and stopped lists the services that patching
 // stopped. Both are empty if the host has no report.
-func (f *Facts) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stopped string, err error) {
-	if !f.exists() {
+func (d *DB) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stopped string, err error) {
+	if !d.exists() {
 		return "", "", nil // the database has not been created yet
 	}
 
@@ -47,6 +47,6 @@ func (f *Facts) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stop
 		drained = row.ColumnText(0)
 		stopped = row.ColumnText(1)
 	}
-	err = f.read(ctx, patchHarmSQL, readRow, string(node))
+	err = d.read(ctx, patchHarmSQL, readRow, string(node))
 	return drained, stopped, err
 }

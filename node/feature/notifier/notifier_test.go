@@ -412,9 +412,9 @@ func TestNewSinkSettingsWaitForTheLevel(t *testing.T) {
 	} {
 		inWorld(t, func(w *world) {
 			w.define(fleet.NotificationType, "new", []byte(content), nil)
-			for _, level := range []uint32{entry.SinkLevel - 1, entry.SinkLevel} {
+			for _, level := range []uint32{entry.Level6 - 1, entry.Level6} {
 				w.change(func(txn *state.Txn) { txn.SetFeatures(level, 1) })
-				if err := w.test("new"); (err == nil) != (level == entry.SinkLevel) {
+				if err := w.test("new"); (err == nil) != (level == entry.Level6) {
 					w.t.Errorf("%s at level %d: %v", content, level, err)
 				}
 			}
@@ -424,7 +424,7 @@ func TestNewSinkSettingsWaitForTheLevel(t *testing.T) {
 
 func TestTeamsGetsDigests(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.SinkLevel, 1) })
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.Level6, 1) })
 		w.put("chat", fleet.Notification{On: []string{"parameter"}, Teams: &fleet.TeamsSink{URL: "https://chat.example/a"}})
 		w.parameters(1, 1)
 		time.Sleep(time.Second)

@@ -44,7 +44,7 @@ type account struct {
 
 // isAccount reports whether an account name in a grant resolves to uid. callerName is that
 // UID's current name. Lookups are cached for accountTTL.
-func (apps *Apps) isAccount(name, uid, callerName string) bool {
+func (e *Endpoint) isAccount(name, uid, callerName string) bool {
 	if name == "root" {
 		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
 	}
@@ -52,13 +52,13 @@ func (apps *Apps) isAccount(name, uid, callerName string) bool {
 		return true
 	}
 
-	apps.mu.Lock()
-	known, found := apps.accounts[name]
-	apps.mu.Unlock()
+	e.mu.Lock()
+	known, found := e.accounts[name]
+	e.mu.Unlock()
 
 	// If the caller has this name but not the cached UID, the account is new or was renumbered. That
 	// causes an early lookup, but only one: claimed remembers the UID for which it was made.
-	now := apps.host.Now()
+	now := e.host.Now()
 	contradicted := name == callerName && known.uid != uid && known.claimed != uid
 	expired := now.Sub(known.at).Abs() > accountTTL
 	if found && !contradicted && !expired {
@@ -73,8 +73,8 @@ func (apps *Apps) isAccount(name, uid, callerName string) bool {
 		current.claimed = uid
 	}
 
-	apps.mu.Lock()
-	apps.accounts[name] = current // bounded by the number of accounts in grants
-	apps.mu.Unlock()
+	e.mu.Lock()
+	e.accounts[name] = current // bounded by the number of accounts in grants
+	e.mu.Unlock()
 	return current.uid == uid
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // Secret returns a version of a parameter for use in a command.
-func (apps *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
-	v, err := apps.Parameter(ctx, name, fmt.Sprint(version))
+func (e *Endpoint) Secret(ctx context.Context, name string, version uint32) (string, error) {
+	v, err := e.Parameter(ctx, name, fmt.Sprint(version))
 	if err != nil {
 		return "", err
 	}
@@ -23,26 +23,26 @@ func (apps *Apps) Secret(ctx context.Context, name string, version uint32) (stri
 
 // Parameter returns a parameter for use in a command, which reads with root's permissions.
 // selector is a version, a label, or "" for the default.
-func (apps *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
-	v, err := apps.parameter(ctx, name, selector, allowCached)
+func (e *Endpoint) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
+	v, err := e.parameter(ctx, name, selector, allowCached)
 	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
-		return apps.parameter(ctx, name, selector, forceFetch)
+		return e.parameter(ctx, name, selector, forceFetch)
 	}
 	return v, err
 }
 
-func (apps *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
-	entry, age, err := apps.cache.get(ctx, force)
+func (e *Endpoint) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
+	entry, age, err := e.cache.get(ctx, force)
 	if err != nil {
 		return nil, err
 	}
-	entry, err = apps.cache.refetchIfPaused(ctx, entry)
+	entry, err = e.cache.refetchIfPaused(ctx, entry)
 	if err != nil {
 		return nil, err
 	}
 
 	if !entry.allows(name, func(user string) bool { return user == "root" }) {
-		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, apps.noteDenial(age)).
+		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, e.noteDenial(age)).
 			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
 	}
 

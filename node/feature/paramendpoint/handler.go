@@ -19,8 +19,8 @@ import (
 )
 
 // ServeHTTP answers one request.
-func (apps *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	answer, age, err := apps.answer(r)
+func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	answer, age, err := e.answer(r)
 	if age > 0 {
 		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
 	}
@@ -41,9 +41,9 @@ func (apps *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // answer runs the operation that a request names. age is that of the cached values if no voter is
 // reachable. It can be set together with an error, because a denial can come from the cache too.
-func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
+func (e *Endpoint) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 	who, _ := r.Context().Value(callerKey{}).(caller)
-	if err := apps.checkRequest(r, who); err != nil {
+	if err := e.checkRequest(r, who); err != nil {
 		return nil, 0, err
 	}
 
@@ -58,7 +58,7 @@ func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		return nil, 0, err
 	}
 
-	entry, age, err := apps.cache.get(r.Context(), allowCached)
+	entry, age, err := e.cache.get(r.Context(), allowCached)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}
@@ -72,21 +72,21 @@ func (apps *Apps) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		cacheEntry: entry,
 		operation:  operation,
 		account:    name,
-		isCaller:   func(user string) bool { return apps.isAccount(user, number, name) },
+		isCaller:   func(user string) bool { return e.isAccount(user, number, name) },
 	}
 
 	result, err := serve(v, body)
 	if err == nil && operation != "DescribeParameters" { // that one returns no values
-		apps.noteReads(who, v.reads)
+		e.noteReads(who, v.reads)
 	}
 	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
-		apiErr.Message += apps.noteDenial(age)
+		apiErr.Message += e.noteDenial(age)
 	}
 	return result, age, err
 }
 
 // checkRequest rejects requests that an SDK on this host would not send.
-func (apps *Apps) checkRequest(r *http.Request, who caller) error {
+func (e *Endpoint) checkRequest(r *http.Request, who caller) error {
 	denied := func(format string, args ...any) error {
 		return awsjson.Errorf("AccessDeniedException", format, args...)
 	}
@@ -110,9 +110,9 @@ func (apps *Apps) checkRequest(r *http.Request, who caller) error {
 		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
 	}
 
-	_, port, _ := net.SplitHostPort(apps.address)
-	if r.Host != apps.address && r.Host != "localhost:"+port {
-		return denied("invalid Host header %.100q: expected %s", r.Host, apps.address)
+	_, port, _ := net.SplitHostPort(e.address)
+	if r.Host != e.address && r.Host != "localhost:"+port {
+		return denied("invalid Host header %.100q: expected %s", r.Host, e.address)
 	}
 	return nil
 }

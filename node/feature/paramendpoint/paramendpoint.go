@@ -55,7 +55,7 @@ const (
 	checkReadersEvery = time.Minute // refresh interval while a program that has read parameters is running
 )
 
-// Host is the part of the host that Apps depends on.
+// Host is the part of the host that Endpoint depends on.
 type Host interface {
 	Key() identity.PrivateKey
 	Voters() []fleet.NodeID
@@ -66,8 +66,8 @@ type Host interface {
 	Left() bool
 }
 
-// Apps is the parameter server. It runs on every host.
-type Apps struct {
+// Endpoint is the parameter server. It runs on every host.
+type Endpoint struct {
 	// OnCommandRead is told what the scripts of a command or an association read. It may be nil.
 	OnCommandRead func(command fleet.CommandID, read verdict.Read)
 
@@ -85,8 +85,8 @@ type Apps struct {
 
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
 // Either may be "".
-func New(host Host, socket, address string) *Apps {
-	return &Apps{
+func New(host Host, socket, address string) *Endpoint {
+	return &Endpoint{
 		host:     host,
 		socket:   socket,
 		address:  address,
@@ -97,29 +97,29 @@ func New(host Host, socket, address string) *Apps {
 }
 
 // Run serves until ctx is done.
-func (apps *Apps) Run(ctx context.Context) error {
-	if err := apps.cache.load(); err != nil {
-		apps.log().Warn("failed to load the parameter cache", "err", err)
+func (e *Endpoint) Run(ctx context.Context) error {
+	if err := e.cache.load(); err != nil {
+		e.log().Warn("failed to load the parameter cache", "err", err)
 	}
-	if err := apps.readers.load(apps.host.File(readersFile)); err != nil {
-		apps.log().Warn("failed to load which programs have read parameters", "err", err)
+	if err := e.readers.load(e.host.File(readersFile)); err != nil {
+		e.log().Warn("failed to load which programs have read parameters", "err", err)
 	}
-	defer apps.finish()
+	defer e.finish()
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	if apps.socket != "" {
-		wg.Go(func() { apps.serveWithRetry(ctx, "unix", apps.socket+SocketSuffix) })
+	if e.socket != "" {
+		wg.Go(func() { e.serveWithRetry(ctx, "unix", e.socket+SocketSuffix) })
 	}
-	if apps.address != "" {
-		wg.Go(func() { apps.serveWithRetry(ctx, "tcp", apps.address) })
+	if e.address != "" {
+		wg.Go(func() { e.serveWithRetry(ctx, "tcp", e.address) })
 	}
 
 	for waited := time.Duration(0); ; waited += retryEvery {
-		apps.saveReaders()
-		if apps.refreshDue(waited) {
-			if _, _, err := apps.cache.get(ctx, allowCached); err != nil && ctx.Err() == nil {
-				apps.log().Debug("failed to refresh parameters", "err", err)
+		e.saveReaders()
+		if e.refreshDue(waited) {
+			if _, _, err := e.cache.get(ctx, allowCached); err != nil && ctx.Err() == nil {
+				e.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
 		if !sleep.For(ctx, retryEvery) {
@@ -129,33 +129,33 @@ func (apps *Apps) Run(ctx context.Context) error {
 }
 
 // finish saves what the next agent needs. A host that has left the fleet has none, and keeps no secrets.
-func (apps *Apps) finish() {
-	apps.saveReaders()
-	if !apps.host.Left() {
+func (e *Endpoint) finish() {
+	e.saveReaders()
+	if !e.host.Left() {
 		return
 	}
-	if err := apps.cache.forget(); err != nil {
-		apps.log().Warn("failed to remove the parameter cache", "err", err)
+	if err := e.cache.forget(); err != nil {
+		e.log().Warn("failed to remove the parameter cache", "err", err)
 	}
 }
 
 // refreshDue reports whether Run should refresh the cache. waited is the sum of its pauses, and so
 // a multiple of retryEvery, as refreshEvery is.
-func (apps *Apps) refreshDue(waited time.Duration) bool {
-	apps.mu.Lock()
-	defer apps.mu.Unlock()
+func (e *Endpoint) refreshDue(waited time.Duration) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	scheduled := waited%refreshEvery == 0
-	recentlyDenied := apps.host.Now().Sub(apps.denied) < retryFor
-	hasReadersToCheck := waited%checkReadersEvery == 0 && !apps.readers.isEmpty()
+	recentlyDenied := e.host.Now().Sub(e.denied) < retryFor
+	hasReadersToCheck := waited%checkReadersEvery == 0 && !e.readers.isEmpty()
 	return scheduled || recentlyDenied || hasReadersToCheck
 }
 
 // noteDenial records the time of a denied read, and returns a hint to append to the error
 // message. age is the age of the cache if no voter responded, and otherwise 0.
-func (apps *Apps) noteDenial(age time.Duration) string {
-	apps.mu.Lock()
-	defer apps.mu.Unlock()
-	apps.denied = apps.host.Now()
+func (e *Endpoint) noteDenial(age time.Duration) string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.denied = e.host.Now()
 	if age > 0 {
 		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum",
 			age.Round(time.Second))
@@ -163,37 +163,37 @@ func (apps *Apps) noteDenial(age time.Duration) string {
 	return "; if a grant exists, its owner may have lost access (see: fleet param grant ls)"
 }
 
-func (apps *Apps) log() *slog.Logger { return apps.host.Log("apps") }
+func (e *Endpoint) log() *slog.Logger { return e.host.Log("apps") }
 
 // Warnings reports the applications that cannot read parameters, or have old values.
-func (apps *Apps) Warnings() []fleet.Warning {
-	return append(apps.listenWarnings(), apps.outdatedWarnings()...)
+func (e *Endpoint) Warnings() []fleet.Warning {
+	return append(e.listenWarnings(), e.outdatedWarnings()...)
 }
 
 // listenWarnings reports a failure to listen on the address, if this host has any grants.
-func (apps *Apps) listenWarnings() []fleet.Warning {
-	apps.mu.Lock()
-	defer apps.mu.Unlock()
-	if apps.listenErr == nil || !apps.cache.hasGrants() {
+func (e *Endpoint) listenWarnings() []fleet.Warning {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.listenErr == nil || !e.cache.hasGrants() {
 		return nil
 	}
-	return []fleet.Warning{warning.ParametersNotServed.With(apps.address, apps.listenErr)}
+	return []fleet.Warning{warning.ParametersNotServed.With(e.address, e.listenErr)}
 }
 
 // serveWithRetry serves on address, and retries whenever listening fails.
-func (apps *Apps) serveWithRetry(ctx context.Context, network, address string) {
+func (e *Endpoint) serveWithRetry(ctx context.Context, network, address string) {
 	for ctx.Err() == nil {
 		l, err := listen(network, address)
 		if network == "tcp" {
-			apps.mu.Lock()
-			apps.listenErr = err
-			apps.mu.Unlock()
+			e.mu.Lock()
+			e.listenErr = err
+			e.mu.Unlock()
 		}
 		if err == nil {
-			err = apps.serve(ctx, l)
+			err = e.serve(ctx, l)
 		}
 		if err != nil {
-			apps.log().Debug("failed to serve parameters", "addr", address, "err", err)
+			e.log().Debug("failed to serve parameters", "addr", address, "err", err)
 		}
 		sleep.For(ctx, openEvery)
 	}
@@ -218,15 +218,15 @@ func listen(network, address string) (net.Listener, error) {
 	return l, nil
 }
 
-func (apps *Apps) serve(ctx context.Context, l net.Listener) error {
+func (e *Endpoint) serve(ctx context.Context, l net.Listener) error {
 	server := &http.Server{
-		Handler:           apps,
+		Handler:           e,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      20 * time.Second,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    32 << 10, // leaves room for a session token
-		ErrorLog:          slog.NewLogLogger(apps.log().Handler(), slog.LevelDebug),
+		ErrorLog:          slog.NewLogLogger(e.log().Handler(), slog.LevelDebug),
 		ConnContext:       contextWithCaller,
 	}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })

@@ -13,7 +13,7 @@ import (
 
 // Requests from browsers, proxies and port forwards are rejected before any parameter is read.
 func TestRefused(t *testing.T) {
-	d := &Apps{address: "127.0.0.1:779"}
+	d := &Endpoint{address: "127.0.0.1:779"}
 	for name, c := range map[string]struct {
 		change func(r *http.Request)
 		who    caller

@@ -46,13 +46,13 @@ func anyGrantCovers(grants []rpc.GrantedPath, name string) bool {
 }
 
 // Held returns the version of each parameter that applications get.
-func (apps *Apps) Held() (all []rpc.HeldVersion) {
-	apps.cache.mu.Lock()
-	defer apps.cache.mu.Unlock()
-	if apps.cache.current == nil {
+func (e *Endpoint) Held() (all []rpc.HeldVersion) {
+	e.cache.mu.Lock()
+	defer e.cache.mu.Unlock()
+	if e.cache.current == nil {
 		return nil
 	}
-	for _, p := range apps.cache.current.Granted.Parameters {
+	for _, p := range e.cache.current.Granted.Parameters {
 		for _, v := range p.Versions {
 			if v.N == p.Default {
 				all = append(all, rpc.HeldVersion{Name: p.Name, Version: v.N, Stamp: v.Stamp})

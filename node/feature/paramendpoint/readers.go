@@ -193,37 +193,37 @@ func (t *readerTable) outdated(cache *cacheEntry) (programs []string) {
 }
 
 // noteReads records what a caller has received. Only those on the Unix socket have a known PID.
-func (apps *Apps) noteReads(who caller, reads []verdict.Read) {
+func (e *Endpoint) noteReads(who caller, reads []verdict.Read) {
 	if who.pid == 0 || len(reads) == 0 {
 		return
 	}
 
 	reader := process.Identify(who.pid)
-	if !apps.readers.note(reader, reads) {
-		apps.log().Warn("too many parameter reads to check this process for old values", "pid", who.pid)
+	if !e.readers.note(reader, reads) {
+		e.log().Warn("too many parameter reads to check this process for old values", "pid", who.pid)
 	}
 
 	// The scripts of a command or an association inherit this variable.
-	if command := reader.Getenv("FLEET_COMMAND_ID"); command != "" && apps.OnCommandRead != nil {
+	if command := reader.Getenv("FLEET_COMMAND_ID"); command != "" && e.OnCommandRead != nil {
 		for _, read := range reads {
-			apps.OnCommandRead(fleet.CommandID(command), read)
+			e.OnCommandRead(fleet.CommandID(command), read)
 		}
 	}
 }
 
-func (apps *Apps) saveReaders() {
-	if err := apps.readers.save(apps.host.File(readersFile)); err != nil {
-		apps.log().Warn("failed to save which programs have read parameters", "err", err)
+func (e *Endpoint) saveReaders() {
+	if err := e.readers.save(e.host.File(readersFile)); err != nil {
+		e.log().Warn("failed to save which programs have read parameters", "err", err)
 	}
 }
 
 // outdatedWarnings names the programs that have an old value.
-func (apps *Apps) outdatedWarnings() []fleet.Warning {
-	cache := apps.cache.last()
+func (e *Endpoint) outdatedWarnings() []fleet.Warning {
+	cache := e.cache.last()
 	if cache == nil {
 		return nil
 	}
-	programs := apps.readers.outdated(cache)
+	programs := e.readers.outdated(cache)
 	if len(programs) == 0 {
 		return nil
 	}

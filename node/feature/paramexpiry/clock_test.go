@@ -21,7 +21,7 @@ type jumps map[time.Duration]time.Duration
 
 // A fakeVoter leads until it proposes a deletion.
 type fakeVoter struct {
-	Host // nil: below entry.TrustLevel, a deletion needs no signatures
+	Host // nil: below entry.Level8, a deletion needs no signatures
 
 	store  *state.Store
 	others []fleet.NodeID
@@ -57,7 +57,7 @@ func TestExpiryWaitsWhileTheClockIsInDoubt(t *testing.T) {
 	const every = 30 * time.Minute
 	store := state.New()
 	txn := store.Write()
-	txn.SetFeatures(entry.ParameterPolicyLevel, january(1).UnixNano())
+	txn.SetFeatures(entry.Level7, january(1).UnixNano())
 	putParameter(t, txn, parampolicy.Pending, january(1)) // it expires on January 20
 	txn.Commit()
 

@@ -101,7 +101,7 @@ func (p *Part) enforce(ctx context.Context, clock *loneClock) error {
 
 // findDue returns the names of the parameters to delete, and the notes that bring the conditions up to date.
 func findDue(v state.View, now time.Time) (expired []string, notes []entry.Note) {
-	if v.Features() < entry.ParameterPolicyLevel {
+	if v.Features() < entry.Level7 {
 		return nil, nil
 	}
 	if v.PausedSince() != 0 {

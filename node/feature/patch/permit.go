@@ -16,7 +16,7 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// Before a host leaves service, it asks the leader; see package patchgate. The worker has no
+// Before a host leaves service, it asks the leader; see package downtime. The worker has no
 // connection and can outlive the agent, so the two exchange files in the command's directory.
 
 const (

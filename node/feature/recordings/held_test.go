@@ -53,7 +53,7 @@ func newLoginWorld(t *testing.T) *loginWorld {
 			ID: w.host, Name: "web1", Key: hostKey, Address: "10.0.0.1:7790", AddressEpoch: uint32(w.now.Unix()), Enrolled: w.stamp(),
 		},
 	})})
-	w.apply(&entry.Features{Stamp: w.stamp(), Level: entry.PersonalAccountLevel})
+	w.apply(&entry.Features{Stamp: w.stamp(), Level: entry.Level7})
 
 	rule := fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}, Groups: []string{"sudo"}}
 	w.define(fleet.RoleType, "admins", map[string]any{"Rules": []fleet.AccessRule{rule}})
@@ -218,7 +218,7 @@ func TestHeldAccessEndsByFleetTime(t *testing.T) {
 // and cannot continue when the clocks reach the hour of the login again.
 func TestHeldAccessEndsAtATimeReset(t *testing.T) {
 	w := newLoginWorld(t)
-	w.apply(&entry.Features{Stamp: w.stamp(), Level: entry.TrustLevel})
+	w.apply(&entry.Features{Stamp: w.stamp(), Level: entry.Level8})
 	trueTime := w.now.Add(time.Minute)
 	w.now = w.now.AddDate(1, 0, 0)
 	held := w.logIn("kim", "first")

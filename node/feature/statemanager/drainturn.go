@@ -4,7 +4,7 @@ package statemanager
 //
 //   - On the host, one association changes at a time. Otherwise the after script of one could return
 //     the host to service in the middle of another's change.
-//   - In its cluster, one host changes at a time. The leader decides that; see package patchgate.
+//   - In its cluster, one host changes at a time. The leader decides that; see package downtime.
 
 import (
 	"context"

@@ -49,8 +49,8 @@ func (c *candidate) backOff() {
 	c.failures++
 }
 
-// follower is the leader's progress through the audit trail during one term. It is not a Raft follower.
-type follower struct {
+// trailReader is the leader's progress through the audit trail during one term.
+type trailReader struct {
 	*Triggers
 	start   func(rpc.EventKey) error
 	next    uint64 // the first line that is not read yet
@@ -59,28 +59,28 @@ type follower struct {
 
 // Lead starts runs until ctx is done.
 func (t *Triggers) Lead(ctx context.Context) {
-	f := &follower{Triggers: t, start: t.cfg.Starter(ctx)}
+	reader := &trailReader{Triggers: t, start: t.cfg.Starter(ctx)}
 	anyRunbook := func(*armed) bool { return true }
-	t.runWhileNeeded(ctx, anyRunbook, f.follow)
+	t.runWhileNeeded(ctx, anyRunbook, reader.follow)
 }
 
-func (f *follower) follow(ctx context.Context) {
+func (t *trailReader) follow(ctx context.Context) {
 	// No position is stored, so a new leader reads all events that can still start a run.
-	firstRecent := f.host.Trail().Seek(f.host.Stamp().Add(-maxAge))
-	f.next = max(f.next, firstRecent)
-	f.waiting = nil
+	firstRecent := t.host.Trail().Seek(t.host.Stamp().Add(-maxAge))
+	t.next = max(t.next, firstRecent)
+	t.waiting = nil
 
 	for {
-		store := f.host.Store().Snapshot()
+		store := t.host.Store().Snapshot()
 		grown := store.WatchAudit()
-		if err := f.readNew(ctx, store); err != nil && ctx.Err() == nil {
-			f.log.Warn("cannot read events for triggers", "err", err)
+		if err := t.readNew(ctx, store); err != nil && ctx.Err() == nil {
+			t.log.Warn("cannot read events for triggers", "err", err)
 		}
 
-		f.retryWaiting(ctx)
+		t.retryWaiting(ctx)
 
 		var retry <-chan time.Time
-		if len(f.waiting) > 0 {
+		if len(t.waiting) > 0 {
 			retry = time.After(minRetry)
 		}
 		select {
@@ -96,30 +96,30 @@ func (f *follower) follow(ctx context.Context) {
 }
 
 // retryWaiting makes another attempt at each event whose pause is over, and removes those that are done.
-func (f *follower) retryWaiting(ctx context.Context) {
+func (t *trailReader) retryWaiting(ctx context.Context) {
 	var remaining []*candidate
-	for _, c := range f.waiting {
+	for _, c := range t.waiting {
 		if time.Now().Before(c.retry) {
 			remaining = append(remaining, c)
 			continue
 		}
-		if done := f.attempt(ctx, c); !done {
+		if done := t.attempt(ctx, c); !done {
 			remaining = append(remaining, c)
 		}
 	}
-	f.waiting = remaining
+	t.waiting = remaining
 }
 
 // readNew handles the lines that are not read yet. It skips those that this voter did not derive
 // from the log itself, because it would refuse to sign their runs.
-func (f *follower) readNew(ctx context.Context, store *state.Store) error {
+func (t *trailReader) readNew(ctx context.Context, store *state.Store) error {
 	head := store.Audit()
-	oldest := f.oldestUsableTime(store)
-	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq), store.TimeResets().Line()+1)
+	oldest := t.oldestUsableTime(store)
+	first := max(t.next, t.host.Trail().DerivedFrom(head.Seq), store.TimeResets().Line()+1)
 
 	// Each line gets one attempt. ReadConfirmed fails only when ctx ends: it omits the lines that
 	// it cannot read, and lastLabelChanges reports the gap.
-	f.next = head.Seq + 1
+	t.next = head.Seq + 1
 
 	// Events during a pause are skipped, not postponed.
 	if store.PausedSince() != 0 {
@@ -129,14 +129,14 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	// Pausing a runbook or choosing its default version moves a label. changedAt has the line of each
 	// runbook's last such change. After an error it is incomplete, but safe to use, because each voter
 	// repeats this check before it signs.
-	changedAt, labelsErr := f.lastLabelChanges(ctx, head, first)
-	readers := f.readers(store)
-	readErr := f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
+	changedAt, labelsErr := t.lastLabelChanges(ctx, head, first)
+	readers := t.readers(store)
+	readErr := t.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
 		if auditformat.TimeOf(line) < oldest {
 			return nil
 		}
 		for _, r := range readers {
-			f.attemptLine(ctx, r, seq, line, changedAt)
+			t.attemptLine(ctx, r, seq, line, changedAt)
 		}
 		return ctx.Err()
 	})
@@ -145,25 +145,25 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 
 // oldestUsableTime returns the time before which events cannot start runs, because they are older than
 // maxAge or precede the end of a fleet-wide pause. It has the format of audit lines, which sorts as text.
-func (f *follower) oldestUsableTime(store *state.Store) string {
-	ageLimit := f.host.Stamp().Add(-maxAge).UnixNano()
+func (t *trailReader) oldestUsableTime(store *state.Store) string {
+	ageLimit := t.host.Stamp().Add(-maxAge).UnixNano()
 	cutoff := max(ageLimit, store.ResumedAt())
 	return time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout)
 }
 
 // attemptLine makes the first attempt at each of r's runbooks that the line with the number seq triggers.
-func (f *follower) attemptLine(ctx context.Context, r *reader, seq uint64, line []byte, changedAt map[string]uint64) {
+func (t *trailReader) attemptLine(ctx context.Context, r *reader, seq uint64, line []byte, changedAt map[string]uint64) {
 	found, err := r.candidates(line) // those found before an error still count
 	if err != nil {
-		f.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
+		t.log.Warn("cannot read an event for triggers", "line", seq, "err", err)
 	}
 
 	for _, c := range found {
 		if seq <= changedAt[c.key.Runbook] {
 			continue // the runbook was resumed, or got its default version, after the event
 		}
-		if done := f.attempt(ctx, c); !done {
-			f.retryLater(c)
+		if done := t.attempt(ctx, c); !done {
+			t.retryLater(c)
 		}
 	}
 }
@@ -176,9 +176,9 @@ type reader struct {
 	runbooks []*armed
 }
 
-func (f *follower) readers(store *state.Store) (all []*reader) {
-	for _, a := range f.armedRunbooks(store.View) {
-		owner, err := store.ActiveOwner(a.version, f.host.Stamp().UnixNano())
+func (t *trailReader) readers(store *state.Store) (all []*reader) {
+	for _, a := range t.armedRunbooks(store.View) {
+		owner, err := store.ActiveOwner(a.version, t.host.Stamp().UnixNano())
 		if err != nil {
 			continue // package coverage warns about it
 		}
@@ -186,7 +186,7 @@ func (f *follower) readers(store *state.Store) (all []*reader) {
 		i := slices.IndexFunc(all, func(r *reader) bool { return r.owner == owner.Name })
 		if i < 0 {
 			i = len(all)
-			all = append(all, &reader{owner: owner.Name, visible: f.cfg.Visible(store, owner)})
+			all = append(all, &reader{owner: owner.Name, visible: t.cfg.Visible(store, owner)})
 		}
 		all[i].runbooks = append(all[i].runbooks, a)
 	}
@@ -212,24 +212,24 @@ func (r *reader) candidates(line []byte) (found []*candidate, _ error) {
 	return found, renderErr
 }
 
-func (f *follower) retryLater(c *candidate) {
-	if len(f.waiting) == maxWaiting {
-		f.abandon(f.waiting[0])
-		f.waiting = slices.Delete(f.waiting, 0, 1)
+func (t *trailReader) retryLater(c *candidate) {
+	if len(t.waiting) == maxWaiting {
+		t.abandon(t.waiting[0])
+		t.waiting = slices.Delete(t.waiting, 0, 1)
 	}
-	f.waiting = append(f.waiting, c)
+	t.waiting = append(t.waiting, c)
 }
 
 // attempt tries to start the run of an event, and reports whether nothing is left to do. The
 // checks that need no signature come first, so that a burst of events is cheap.
-func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
-	v := f.host.Store().Snapshot().View
-	stamp := f.host.Stamp()
-	input := engine.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
+func (t *trailReader) attempt(ctx context.Context, c *candidate) (done bool) {
+	v := t.host.Store().Snapshot().View
+	stamp := t.host.Stamp()
+	input := engine.Input{Trigger: c.run, Time: t.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
 	due, queued, coveredBy := engine.TriggerDue(v, input)
 
 	if coveredBy != "" {
-		f.noteCovered(c, coveredBy)
+		t.noteCovered(c, coveredBy)
 	}
 	if ctx.Err() != nil || !due {
 		return true
@@ -240,33 +240,33 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	switch {
 	case queued && expired:
 		c.err = engine.ErrQueued
-		f.abandon(c)
+		t.abandon(c)
 		return true
 	case queued: // the event must wait for an earlier run to end
 		c.backOff()
 		return false
 	case failedBefore && expired:
-		f.abandon(c)
+		t.abandon(c)
 		return true
 	}
 
-	c.err = f.confirmAndStart(ctx, v, c)
+	c.err = t.confirmAndStart(ctx, v, c)
 	if c.err == nil {
 		return true
 	}
 
-	f.log.Debug("an event has not started its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
+	t.log.Debug("an event has not started its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
 	c.backOff()
 	return errors.Is(c.err, errNever)
 }
 
 // noteCovered records in the audit trail that another run already covers an event.
-func (f *follower) noteCovered(c *candidate, executionID string) {
+func (t *trailReader) noteCovered(c *candidate, executionID string) {
 	// That line is an event too, and must not cause another such line.
 	if c.event.Record.Action == fleet.ActionEventCovered {
 		return
 	}
-	f.cfg.Note(fleet.Activity{
+	t.cfg.Note(fleet.Activity{
 		Kind:   fleet.AuditEvent,
 		Action: fleet.ActionEventCovered,
 		Target: c.key.Runbook,
@@ -275,11 +275,11 @@ func (f *follower) noteCovered(c *candidate, executionID string) {
 }
 
 // confirmAndStart starts the run of an event, if this voter can confirm the event.
-func (f *follower) confirmAndStart(ctx context.Context, v state.View, c *candidate) error {
-	if err := f.confirm(ctx, v, &c.event); err != nil {
+func (t *trailReader) confirmAndStart(ctx context.Context, v state.View, c *candidate) error {
+	if err := t.confirm(ctx, v, &c.event); err != nil {
 		return err
 	}
-	if err := f.start(c.key); err != nil {
+	if err := t.start(c.key); err != nil {
 		sleep.For(ctx, readPause) // limits the rate of requests that the voters refuse
 		return err
 	}

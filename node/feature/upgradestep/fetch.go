@@ -34,31 +34,31 @@ const maxPause = 20 * time.Second
 // fetch downloads a binary from hosts that may already run it, or else from the voters. It
 // retries with backoff: in a large fleet all sources are busy at first, but each upgraded host
 // becomes a source.
-func (p *Program) fetch(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program, consume func(io.Reader) error) error {
+func (u *Upgrader) fetch(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program, consume func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
 	defer cancel()
 
 	lastErrors := map[fleet.NodeID]error{}
 	rounds := fetchRounds + int(fleet.BinaryTime(want.Size)/maxPause)
 	for round := range rounds {
-		for _, target := range p.sources(o) {
-			err := p.fetchFrom(ctx, target, want, consume)
+		for _, target := range u.sources(o) {
+			err := u.fetchFrom(ctx, target, want, consume)
 			if err == nil {
-				p.log.Info("downloaded the new binary", "peer", target.Node, "sha256", want.Digest)
+				u.log.Info("downloaded the new binary", "peer", target.Node, "sha256", want.Digest)
 				return nil
 			}
 			if upgrade.IsDiskError(err) {
 				return err
 			}
 			lastErrors[target.Node] = err
-			p.log.Debug("failed to download the new binary", "peer", target.Node, "err", err)
+			u.log.Debug("failed to download the new binary", "peer", target.Node, "err", err)
 		}
 
 		if !sleep.For(ctx, pauseAfterRound(round)) {
 			break
 		}
 	}
-	return p.downloadError(lastErrors)
+	return u.downloadError(lastErrors)
 }
 
 // pauseAfterRound grows with each round. Half of it is random, so that hosts do not retry together.
@@ -68,9 +68,9 @@ func pauseAfterRound(round int) time.Duration {
 }
 
 // downloadError reports only the voters' errors. Other hosts are expected to fail until they have upgraded.
-func (p *Program) downloadError(lastErrors map[fleet.NodeID]error) error {
+func (u *Upgrader) downloadError(lastErrors map[fleet.NodeID]error) error {
 	var failures []error
-	for _, v := range p.host.Voters() {
+	for _, v := range u.host.Voters() {
 		if err := lastErrors[v]; err != nil {
 			failures = append(failures, err)
 		}
@@ -80,13 +80,13 @@ func (p *Program) downloadError(lastErrors map[fleet.NodeID]error) error {
 
 // candidateHosts picks a few other hosts that may already run the new binary: up to two of those
 // that the order names, and one from the whole fleet. The choice is random, to spread the load.
-func (p *Program) candidateHosts(o upgradeorder.Order, voters []fleet.NodeID) []fleet.NodeID {
+func (u *Upgrader) candidateHosts(o upgradeorder.Order, voters []fleet.NodeID) []fleet.NodeID {
 	const maxNamed = 2
-	hosts := p.shuffleOthers(slices.Clone(o.Sources))
+	hosts := u.shuffleOthers(slices.Clone(o.Sources))
 	hosts = hosts[:min(len(hosts), maxNamed)]
 
-	extra := p.host.AnyHost()
-	if extra == "" || extra == p.host.ID() {
+	extra := u.host.AnyHost()
+	if extra == "" || extra == u.host.ID() {
 		return hosts
 	}
 	if slices.Contains(hosts, extra) || slices.Contains(voters, extra) {
@@ -96,25 +96,25 @@ func (p *Program) candidateHosts(o upgradeorder.Order, voters []fleet.NodeID) []
 }
 
 // shuffleOthers returns ids without this host, in random order. It modifies ids.
-func (p *Program) shuffleOthers(ids []fleet.NodeID) []fleet.NodeID {
-	ids = slices.DeleteFunc(ids, func(id fleet.NodeID) bool { return id == p.host.ID() })
+func (u *Upgrader) shuffleOthers(ids []fleet.NodeID) []fleet.NodeID {
+	ids = slices.DeleteFunc(ids, func(id fleet.NodeID) bool { return id == u.host.ID() })
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	return ids
 }
 
 // sources returns the hosts to try in one round, in order. The voters come last, so that they need
 // not serve the whole fleet.
-func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
-	voters := p.shuffleOthers(p.host.Voters())
+func (u *Upgrader) sources(o upgradeorder.Order) []rpc.Target {
+	voters := u.shuffleOthers(u.host.Voters())
 
 	var all []rpc.Target
-	for _, id := range p.candidateHosts(o, voters) {
+	for _, id := range u.candidateHosts(o, voters) {
 		if !slices.Contains(voters, id) {
 			all = append(all, rpc.Agent(id))
 		}
 	}
-	if p.host.CommittedState() != nil { // a quorum member may have the binary in its own blob store
-		all = append(all, rpc.QuorumHost(p.host.ID()))
+	if u.host.CommittedState() != nil { // a quorum member may have the binary in its own blob store
+		all = append(all, rpc.QuorumHost(u.host.ID()))
 	}
 	for _, id := range voters {
 		all = append(all, rpc.QuorumHost(id))
@@ -122,9 +122,9 @@ func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
 	return all
 }
 
-func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgradeorder.Program, consume func(io.Reader) error) (err error) {
-	if from.Node == p.host.ID() {
-		r, err := p.host.Blobs().Get(want.Digest)
+func (u *Upgrader) fetchFrom(ctx context.Context, from rpc.Target, want upgradeorder.Program, consume func(io.Reader) error) (err error) {
+	if from.Node == u.host.ID() {
+		r, err := u.host.Blobs().Get(want.Digest)
 		if err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgradeor
 	}
 	ctx, cancel := context.WithTimeout(ctx, grace+fleet.BinaryTime(want.Size))
 	defer cancel()
-	r, err := rpc.MethodFetchProgram.Call(ctx, p.host.RPC(), from, rpc.BlobHead{Digest: want.Digest, Size: want.Size}, nil)
+	r, err := rpc.MethodFetchProgram.Call(ctx, u.host.RPC(), from, rpc.BlobHead{Digest: want.Digest, Size: want.Size}, nil)
 	if err != nil {
 		return err
 	}

@@ -12,13 +12,13 @@ import (
 
 // OpenInstalled opens the running binary, or the one that the last upgrade replaced. It fails with
 // fleet.NotFound if neither has the digest.
-func (p *Program) OpenInstalled(digest fleet.Digest) (io.ReadCloser, error) {
-	if digest == p.Digest() {
-		return p.openRunning()
+func (u *Upgrader) OpenInstalled(digest fleet.Digest) (io.ReadCloser, error) {
+	if digest == u.Digest() {
+		return u.openRunning()
 	}
 
-	notFound := fleet.Errorf(fleet.NotFound, "binary %s not found on %s", digest, p.host.ID())
-	last, err := upgrade.Load(p.cfg.DataDir)
+	notFound := fleet.Errorf(fleet.NotFound, "binary %s not found on %s", digest, u.host.ID())
+	last, err := upgrade.Load(u.cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -33,9 +33,9 @@ func (p *Program) OpenInstalled(digest fleet.Digest) (io.ReadCloser, error) {
 	return previous, err
 }
 
-func (p *Program) openRunning() (io.ReadCloser, error) {
-	if p.cfg.Path != "" {
-		return os.Open(p.cfg.Path)
+func (u *Upgrader) openRunning() (io.ReadCloser, error) {
+	if u.cfg.Path != "" {
+		return os.Open(u.cfg.Path)
 	}
 	path, err := ownBinaryPath()
 	if err != nil {

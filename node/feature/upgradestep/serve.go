@@ -24,59 +24,59 @@ const (
 )
 
 // Answer serves binaries to other hosts.
-func (p *Program) Answer(s *rpc.Server) { rpc.MethodFetchProgram.Handle(s, p.send) }
+func (u *Upgrader) Answer(s *rpc.Server) { rpc.MethodFetchProgram.Handle(s, u.send) }
 
 // send serves the running binary to another host. A quorum member also serves a binary that an
 // open command tells the caller to fetch. Binaries are not secret, since every host has one.
-// The RPC method table allows one call per host at a time, and p.serving limits the total.
-func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
+// The RPC method table allows one call per host at a time, and u.serving limits the total.
+func (u *Upgrader) send(_ context.Context, peer identity.Peer, head []byte, _ io.Reader, w io.Writer) error {
 	h, err := rpc.ParseBlobHead(head)
 	if err != nil {
 		return err
 	}
 
 	limit := maxHostUploads
-	store := p.host.CommittedState()
+	store := u.host.CommittedState()
 	if store != nil {
 		limit = maxVoterUploads
 	}
 
-	if err := p.host.CheckPeer(peer); err != nil {
+	if err := u.host.CheckPeer(peer); err != nil {
 		return err
 	}
-	binary, err := p.open(store, peer.Node, h.Digest)
+	binary, err := u.open(store, peer.Node, h.Digest)
 	if err != nil {
 		return err
 	}
 	defer binary.Close() //nolint:errcheck // read only
 
 	// The semaphore has room for a voter's limit, so the lower limit of other hosts needs its own check.
-	if len(p.serving) >= limit {
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, p.host.ID())
+	if len(u.serving) >= limit {
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, u.host.ID())
 	}
 	select {
-	case p.serving <- struct{}{}:
+	case u.serving <- struct{}{}:
 	default:
-		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", maxVoterUploads, p.host.ID())
+		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", maxVoterUploads, u.host.ID())
 	}
-	defer func() { <-p.serving }()
+	defer func() { <-u.serving }()
 
 	_, err = io.Copy(w, bounded.Reader(binary, fleet.MaxBinary))
 	return err
 }
 
 // open returns the binary with the digest d, if peer may fetch it. store is nil except on a quorum member.
-func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
-	if d == p.Digest() {
-		return p.openRunning()
+func (u *Upgrader) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (io.ReadCloser, error) {
+	if d == u.Digest() {
+		return u.openRunning()
 	}
 
 	if store == nil || !hasFetchOrder(store, peer, d) {
-		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", p.host.ID(), d, peer)
+		return nil, fleet.Errorf(fleet.NotFound, "%s has no binary %s for %s", u.host.ID(), d, peer)
 	}
-	r, err := p.host.Blobs().Get(d)
+	r, err := u.host.Blobs().Get(d)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.NotFound, "binary %s not found on %s", d, p.host.ID())
+		return nil, fleet.Errorf(fleet.NotFound, "binary %s not found on %s", d, u.host.ID())
 	}
 	return r, nil
 }

@@ -5,7 +5,7 @@
 //
 // The new binary is on probation until then: if it keeps failing to start, or does not become healthy
 // in time, the upgrade is rolled back. A record in the data directory carries that state across
-// restarts. Begin reads it, and Program.Run confirms it.
+// restarts. Begin reads it, and Upgrader.Run confirms it.
 package upgradestep
 
 import (
@@ -65,8 +65,8 @@ type Host interface {
 	CheckHealthy(ctx context.Context, voted bool) error
 }
 
-// Program manages a host's fleet binary.
-type Program struct {
+// Upgrader manages a host's fleet binary.
+type Upgrader struct {
 	cfg            Config
 	host           Host
 	log            *slog.Logger
@@ -105,8 +105,8 @@ func ownBinaryPath() (string, error) {
 
 // Begin checks whether a new binary is starting. Call it before any other startup work, so
 // that failed starts are counted.
-func Begin(cfg Config) (*Program, error) {
-	p := &Program{
+func Begin(cfg Config) (*Upgrader, error) {
+	p := &Upgrader{
 		cfg:     cfg,
 		log:     cfg.Logger.With("component", "upgrade"),
 		digest:  ownBinaryDigest,
@@ -146,16 +146,16 @@ func Begin(cfg Config) (*Program, error) {
 }
 
 // Of attaches p to its host, and returns p.
-func (p *Program) Of(host Host) *Program {
-	p.host = host
-	return p
+func (u *Upgrader) Of(host Host) *Upgrader {
+	u.host = host
+	return u
 }
 
 // Digest returns the digest of the running binary, or zero if it cannot be read.
-func (p *Program) Digest() fleet.Digest {
-	d, err := p.digest()
+func (u *Upgrader) Digest() fleet.Digest {
+	d, err := u.digest()
 	if err != nil {
-		p.log.Debug("cannot read the running binary", "err", err)
+		u.log.Debug("cannot read the running binary", "err", err)
 		return fleet.Digest{}
 	}
 	return d
@@ -163,56 +163,56 @@ func (p *Program) Digest() fleet.Digest {
 
 // Restart returns a channel that is closed when a new binary is installed, and the agent must
 // exit to start it.
-func (p *Program) Restart() <-chan struct{} { return p.restart }
+func (u *Upgrader) Restart() <-chan struct{} { return u.restart }
 
 // confirmPoll is the interval between health checks of an unconfirmed binary.
 const confirmPoll = 500 * time.Millisecond
 
 // Run confirms a new binary once the quorum has responded, enough voters agree on the time, and, on
 // a voter, the log has caught up.
-func (p *Program) Run(ctx context.Context) error {
-	if !p.Unconfirmed.Load() {
+func (u *Upgrader) Run(ctx context.Context) error {
+	if !u.Unconfirmed.Load() {
 		return nil
 	}
 	select {
-	case <-p.host.Ready():
+	case <-u.host.Ready():
 	case <-ctx.Done():
 		return nil
 	}
-	self, err := p.digest()
+	self, err := u.digest()
 	if err != nil {
 		return err
 	}
 
-	confirmed, stopped := p.confirmOnceHealthy(ctx, self)
+	confirmed, stopped := u.confirmOnceHealthy(ctx, self)
 	if stopped {
 		return nil
 	}
 	if !confirmed {
-		p.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
+		u.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
 		return nil
 	}
 
-	p.log.Info("the new binary is confirmed", "version", p.cfg.Version)
-	if err := upgrade.RelinkCopies(p.cfg.DataDir); err != nil {
-		p.log.Warn("failed to update the fleet binary on PATH", "err", err)
+	u.log.Info("the new binary is confirmed", "version", u.cfg.Version)
+	if err := upgrade.RelinkCopies(u.cfg.DataDir); err != nil {
+		u.log.Warn("failed to update the fleet binary on PATH", "err", err)
 	}
-	p.Unconfirmed.Store(false)
-	p.host.Beat() // a root key change may be waiting for the upgrade to be confirmed
+	u.Unconfirmed.Store(false)
+	u.host.Beat() // a root key change may be waiting for the upgrade to be confirmed
 	return nil
 }
 
 // confirmOnceHealthy repeats confirmIfHealthy until it has a result. stopped is true if ctx ends first.
-func (p *Program) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed, stopped bool) {
+func (u *Upgrader) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed, stopped bool) {
 	lastError := ""
 	for {
-		inTime, err := p.confirmIfHealthy(ctx, self)
+		inTime, err := u.confirmIfHealthy(ctx, self)
 		if err == nil {
 			return inTime, false
 		}
 
 		if msg := err.Error(); msg != lastError {
-			p.log.Info("the new binary is not confirmed yet", "err", err)
+			u.log.Info("the new binary is not confirmed yet", "err", err)
 			lastError = msg
 		}
 		if !sleep.For(ctx, confirmPoll) {
@@ -223,17 +223,17 @@ func (p *Program) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (co
 
 // confirmIfHealthy makes one attempt to confirm the running binary. It returns false and no
 // error if the upgrade was already rolled back.
-func (p *Program) confirmIfHealthy(ctx context.Context, self fleet.Digest) (bool, error) {
-	if err := p.host.CheckHealthy(ctx, p.quorum); err != nil {
+func (u *Upgrader) confirmIfHealthy(ctx context.Context, self fleet.Digest) (bool, error) {
+	if err := u.host.CheckHealthy(ctx, u.quorum); err != nil {
 		return false, err
 	}
-	return upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now())
+	return upgrade.Confirm(u.cfg.DataDir, self, u.cfg.Now())
 }
 
 // Plugins returns the plugin for the upgrade action.
-func (p *Program) Plugins() runcmd.Plugins { return runcmd.Plugins{upgradeorder.Action: plugin{p}} }
+func (u *Upgrader) Plugins() runcmd.Plugins { return runcmd.Plugins{upgradeorder.Action: plugin{u}} }
 
-type plugin struct{ *Program }
+type plugin struct{ *Upgrader }
 
 // Run replaces this host's binary.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
@@ -306,24 +306,24 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 }
 
 // Warnings reports that this host's last upgrade was rolled back, or that something has replaced its binary.
-func (p *Program) Warnings() (warnings []fleet.Warning) {
-	if p.rollbackReason != "" { // it is read only at startup, when the outcome is already final
-		warnings = append(warnings, warning.UpgradeWentBack.With(p.rollbackReason))
+func (u *Upgrader) Warnings() (warnings []fleet.Warning) {
+	if u.rollbackReason != "" { // it is read only at startup, when the outcome is already final
+		warnings = append(warnings, warning.UpgradeWentBack.With(u.rollbackReason))
 	}
 
 	// The file is checked first, because an upgrade can begin in between.
-	if p.onDisk.differsFrom(p.digest) && !p.isUpgrading() {
-		warnings = append(warnings, warning.BinaryReplaced.With(p.onDisk.path, p.cfg.Version))
+	if u.onDisk.differsFrom(u.digest) && !u.isUpgrading() {
+		warnings = append(warnings, warning.BinaryReplaced.With(u.onDisk.path, u.cfg.Version))
 	}
 	return warnings
 }
 
 // isUpgrading reports whether an upgrade or its rollback may have replaced the binary.
-func (p *Program) isUpgrading() bool {
+func (u *Upgrader) isUpgrading() bool {
 	select {
-	case <-p.restart:
+	case <-u.restart:
 		return true
 	default:
-		return p.steps.Load() > 0 || p.Unconfirmed.Load()
+		return u.steps.Load() > 0 || u.Unconfirmed.Load()
 	}
 }

@@ -34,7 +34,7 @@ func (h host) CheckHealthy(context.Context, bool) error { return h.unhealthy }
 func (host) Ready() <-chan struct{}                     { c := make(chan struct{}); close(c); return c }
 
 // start runs a binary with the given content during an upgrade from "old" to "new".
-func start(t *testing.T, binary string, h host) *Program {
+func start(t *testing.T, binary string, h host) *Upgrader {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "fleet")
 	record, err := (&upgrade.Record{
@@ -48,7 +48,7 @@ func start(t *testing.T, binary string, h host) *Program {
 }
 
 func TestOnlyAHealthyNewBinaryIsConfirmed(t *testing.T) {
-	for want, p := range map[upgrade.Stage]*Program{
+	for want, p := range map[upgrade.Stage]*Upgrader{
 		upgrade.Done:       start(t, "new", host{}),
 		upgrade.Pending:    start(t, "new", host{unhealthy: errors.New("no quorum")}),
 		upgrade.RolledBack: start(t, "old", host{}),

@@ -23,7 +23,7 @@ func (v *storedVersion) setMode(ctx context.Context, c *call.Call, old *storedVe
 	if err := ops.GetCallerIdentity.Call(ctx, c.API, fleet.GetCallerIdentityRequest{}, &caller); err != nil {
 		return err
 	}
-	if caller.FeatureLevel < entry.AssociationModeLevel {
+	if caller.FeatureLevel < entry.Level7 {
 		c.Warn("unlike in SSM, a version that exceeds MaxErrors does not become active, and scheduled runs have no rate control: " +
 			"upgrade all voters, and create the association again")
 		return nil

@@ -87,7 +87,7 @@ func annotatePolicies(ctx context.Context, c *call.Call, text string, ch *object
 	}
 
 	// Older voters enforce nothing. Without the status, their upgrade will not delete the parameter either.
-	if who.FeatureLevel >= entry.ParameterPolicyLevel {
+	if who.FeatureLevel >= entry.Level7 {
 		for i := range policies {
 			policies[i].Status = parampolicy.Pending
 		}

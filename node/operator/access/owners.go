@@ -25,5 +25,5 @@ func MayUsePatchOwner(ctx context.Context, api *client.Client) (bool, error) {
 	if _, lacks := may.Lacks(patching); lacks {
 		return false, nil
 	}
-	return who.FeatureLevel >= entry.PatchOwnerLevel, nil
+	return who.FeatureLevel >= entry.Level7, nil
 }

@@ -91,7 +91,7 @@ func keepsRevision(ctx context.Context, api *client.Client, stored *fleet.Associ
 
 	var who fleet.GetCallerIdentityResult
 	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
-	return err == nil && who.FeatureLevel >= entry.TrustLevel
+	return err == nil && who.FeatureLevel >= entry.Level8
 }
 
 // ClusterNotes returns the notes of ImpactOf about hosts that would be drained together.

@@ -36,7 +36,7 @@ func ImpactOfSecrets(ctx context.Context, api *client.Client, secrets []string) 
 	return valueImpact(ctx, api, secrets, func() bool {
 		var who fleet.GetCallerIdentityResult
 		err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
-		return err == nil && who.FeatureLevel >= entry.TrustLevel
+		return err == nil && who.FeatureLevel >= entry.Level8
 	})
 }
 

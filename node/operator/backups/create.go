@@ -103,7 +103,7 @@ func (c *creation) writeContents(ctx context.Context, state io.Reader, to io.Wri
 	}
 
 	if c.extras.Files {
-		if b.State().Features() < entry.TrustLevel {
+		if b.State().Features() < entry.Level8 {
 			return raftfsm.ErrBackupFilesLevel
 		}
 		c.filesProblem, err = w.StoredFiles(ctx, b, filestore.SetsToBackUp(b.State()))

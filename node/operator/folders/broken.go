@@ -59,7 +59,7 @@ func (p *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewC
 	if err != nil {
 		return nil, err
 	}
-	if level < entry.ChangeLevel {
+	if level < entry.Level7 {
 		return nil, fmt.Errorf("%w before they all run 0.5.0", errNoPreview)
 	}
 

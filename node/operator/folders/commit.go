@@ -34,7 +34,7 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	if err != nil {
 		return err
 	}
-	if level < entry.ChangeLevel {
+	if level < entry.Level7 {
 		warn(oldVoters.warnings(storedInSteps))
 		return p.Apply(ctx, api)
 	}
@@ -71,7 +71,7 @@ func (p *Plan) relabelsTooEarly(level uint32) bool {
 	replacesWork := func(c Change) bool {
 		return c.Change == Update && (c.Type == fleet.AssociationType || c.Type == entry.DocumentType)
 	}
-	return level < entry.TrustLevel && slices.ContainsFunc(p.Changes, dropsLabel) && slices.ContainsFunc(p.Changes, replacesWork)
+	return level < entry.Level8 && slices.ContainsFunc(p.Changes, dropsLabel) && slices.ContainsFunc(p.Changes, replacesWork)
 }
 
 // A transactionLimit is a reason why a plan cannot be stored in one transaction.
@@ -104,7 +104,7 @@ func (p *Plan) AtomicityMistakes(ctx context.Context, api *client.Client) ([]fle
 	if err != nil {
 		return nil, err
 	}
-	if level < entry.ChangeLevel {
+	if level < entry.Level7 {
 		return oldVoters.warnings(notAtomic), nil
 	}
 	if p.relabelsTooEarly(level) {

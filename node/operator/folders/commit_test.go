@@ -126,11 +126,11 @@ func TestRelabelingBesideOlderVoters(t *testing.T) {
 		changes []Change
 		warns   bool
 	}{
-		{"renamed label", entry.ChangeLevel, []Change{renamed, edited}, true},
-		{"removed label", entry.ChangeLevel, []Change{removed, edited}, true},
-		{"added label", entry.ChangeLevel, []Change{added, edited}, false},
-		{"no earlier version", entry.ChangeLevel, []Change{renamed, created}, false},
-		{"upgraded voters", entry.TrustLevel, []Change{renamed, edited}, false},
+		{"renamed label", entry.Level7, []Change{renamed, edited}, true},
+		{"removed label", entry.Level7, []Change{removed, edited}, true},
+		{"added label", entry.Level7, []Change{added, edited}, false},
+		{"no earlier version", entry.Level7, []Change{renamed, created}, false},
+		{"upgraded voters", entry.Level8, []Change{renamed, edited}, false},
 	}
 	for _, test := range tests {
 		plan := Plan{Changes: test.changes}

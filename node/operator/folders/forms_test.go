@@ -13,7 +13,7 @@ func TestEveryTypeIsComplete(t *testing.T) {
 		f, converted := forms[typ.Name]
 		for part, present := range map[string]bool{
 			"Noun": typ.Noun != "", "Command": typ.Command != "", "Check": typ.Check != nil, "Dir": typ.Dir != "", "Stage": typ.Stage > 0,
-			"a valid Level": typ.Level == 0 && typ.Kind == "" || typ.Level >= entry.RoleLevel,
+			"a valid Level": typ.Level == 0 && typ.Kind == "" || typ.Level >= entry.Level5,
 			"export":        !converted || f.export != nil,
 			"convert":       !converted || f.convert != nil || typ.Name == fleet.RoleType,
 			"statuses":      typ.Owned == (f.statuses != nil),

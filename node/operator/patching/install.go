@@ -80,7 +80,7 @@ func (set *Set) Prepare(ctx context.Context, api *client.Client, o Options, i In
 
 // Run patches the canaries with one command and all other hosts with a second. A command that
 // is too large is split (see sendInHalves). The leader orders the hosts within each command (see
-// package patchgate). If a canary fails, the error is *rollout.Stopped.
+// package downtime). If a canary fails, the error is *rollout.Stopped.
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options,
 	progress rollout.Progress[Host]) error {
 	p := i.set

@@ -37,7 +37,7 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	runs, err := api.PatchRuns(ctx, req, limit)
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound: // older voters lack this operation
-		return nil, entry.ErrPatchLevel
+		return nil, entry.ErrNeedsLevel6
 	case err != nil:
 		return runs, err
 	case req.Since != 0:

@@ -18,7 +18,7 @@ import (
 
 // SupportsPatchRun reports whether the voters accept Options.PatchRun.
 func SupportsPatchRun(ctx context.Context, api *client.Client) (bool, error) {
-	return hasFeatureLevel(ctx, api, entry.PatchRunLevel)
+	return hasFeatureLevel(ctx, api, entry.Level7)
 }
 
 func hasFeatureLevel(ctx context.Context, api *client.Client, level uint32) (bool, error) {

@@ -224,7 +224,7 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
 	req := c.request
 	if req.OnOffline != "" {
-		supported, err := hasFeatureLevel(ctx, api, entry.TrustLevel)
+		supported, err := hasFeatureLevel(ctx, api, entry.Level8)
 		if err != nil {
 			return ssm.Command{}, err
 		}

@@ -1,6 +1,6 @@
 package upgradecheck
 
-// From entry.TrustLevel, a runbook can set a label that a grant selects only if its owner could.
+// From entry.Level8, a runbook can set a label that a grant selects only if its owner could.
 
 import (
 	"encoding/json"

@@ -19,10 +19,10 @@ type rule struct {
 
 // rules has every such rule since release 0.4.0, because an upgrade can skip releases.
 var rules = []rule{
-	{entry.TemplateReadsLevel, checkTemplateReads},
-	{entry.TrackingLevel, checkIndirectValues},
-	{entry.TrustLevel, checkQuotedValues},
-	{entry.TrustLevel, checkGrantedLabels},
+	{entry.Level7, checkTemplateReads},
+	{entry.Level7, checkIndirectValues},
+	{entry.Level8, checkQuotedValues},
+	{entry.Level8, checkGrantedLabels},
 }
 
 // checkTemplateReads finds the templates that read parameters outside their owner's paths.

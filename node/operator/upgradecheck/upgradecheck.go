@@ -70,7 +70,7 @@ func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint3
 	}
 
 	upcoming := slices.DeleteFunc(slices.Clone(rules), func(one rule) bool { return one.level <= current || one.level > level })
-	if len(upcoming) == 0 || current < entry.WindowLevel { // below that, there is no such work
+	if len(upcoming) == 0 || current < entry.Level5 { // below that, there is no such work
 		return nil
 	}
 

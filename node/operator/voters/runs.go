@@ -23,7 +23,7 @@ func (c *Change) RunsAtRisk(ctx context.Context, plan *voterplan.Plan) ([]fleet.
 	if err := ops.GetCallerIdentity.Call(ctx, c.API, fleet.GetCallerIdentityRequest{}, &caller); err != nil {
 		return nil, err
 	}
-	if caller.FeatureLevel >= entry.TrustLevel {
+	if caller.FeatureLevel >= entry.Level8 {
 		return nil, nil
 	}
 

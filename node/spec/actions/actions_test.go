@@ -24,7 +24,7 @@ import (
 func TestDescriptorsMatchPlugins(t *testing.T) {
 	plugins := runcmd.StandardPlugins()
 	for _, more := range []runcmd.Plugins{
-		new(sessionbroker.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(upgradestep.Program).Plugins(),
+		new(sessionbroker.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(upgradestep.Upgrader).Plugins(),
 		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(), new(hardening.Part).Plugins(),
 		new(softwarepkg.Part).Plugins(),
 	} {

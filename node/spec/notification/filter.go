@@ -17,13 +17,13 @@ import (
 // Preset is a named pattern.
 type Preset struct{ Name, Pattern string }
 
-// Presets that require entry.PatchLevel.
+// Presets that require entry.Level6.
 const (
 	WindowUpcoming = "window-upcoming"
 	PatchReport    = "patch-report"
 )
 
-// Heartbeat is the preset that sends an event every minute. It requires entry.CoverageLevel.
+// Heartbeat is the preset that sends an event every minute. It requires entry.Level6.
 const Heartbeat = "heartbeat"
 
 // Lead returns how long before a window a notification announces it, or 0 if its Lead is invalid.

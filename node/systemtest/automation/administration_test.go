@@ -112,7 +112,7 @@ func TestRunsOutlastOtherAdministration(t *testing.T) {
 func TestRunsOutlastTheUpgradeOfAVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	levels := map[string]uint32{"n1": entry.TrustLevel - 1}
+	levels := map[string]uint32{"n1": entry.Level8 - 1}
 	checkRunsOutlast(t, 3, sim.Options{Levels: levels}, func(f *stateFleet, c *client.Client) {
 		runsAtRisk := func() int {
 			plan, err := voterplan.PlanRemoval(f.Trust(c), []fleet.NodeID{f.ID("n2"), f.ID("n3")}, false, f.Now())

@@ -63,7 +63,7 @@ func (f *stateFleet) prune(api *client.Client, parameter string) *folders.Plan {
 // old name. The next apply removes it, and warns that it cannot check what that breaks.
 func TestPruningWithoutAPreview(t *testing.T) {
 	t.Parallel()
-	withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.ChangeLevel - 1}}, func(f *stateFleet) {
+	withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.Level7 - 1}}, func(f *stateFleet) {
 		api := f.openClient()
 		defer api.Close()
 		f.prune(api, "/old")
@@ -89,7 +89,7 @@ func TestPruningWithoutAPreview(t *testing.T) {
 // that supports the check.
 func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 	t.Parallel()
-	for _, level := range []uint32{entry.PackageCheckLevel - 1, entry.PackageCheckLevel} {
+	for _, level := range []uint32{entry.Level7 - 1, entry.Level7} {
 		withState(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": level}}, func(f *stateFleet) {
 			api := f.openClient()
 			defer api.Close()
@@ -98,7 +98,7 @@ func TestPackageCheckWarnsBelowItsLevel(t *testing.T) {
 			var result fleet.DescribeCoverageResult
 			testcheck.NoError(f.T, ops.DescribeCoverage.Call(f.T.Context(), api, fleet.DescribeCoverageRequest{}, &result))
 			warns := strings.Contains(fmt.Sprint(result), "checks a software package")
-			if want := level < entry.PackageCheckLevel; warns != want {
+			if want := level < entry.Level7; warns != want {
 				f.T.Errorf("at level %d: warns is %t, want %t: %v", level, warns, want, result)
 			}
 		})

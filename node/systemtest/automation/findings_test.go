@@ -46,7 +46,7 @@ func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Conte
 	testcheck.NoError(f.T, err)
 	for _, voter := range f.Nodes {
 		if m := voter.Voter(); m != nil {
-			testcheck.NoError(f.T, sim.QuorumPart[*inventorydb.Facts](m).Take(f.T.Context(), list, contents))
+			testcheck.NoError(f.T, sim.QuorumPart[*inventorydb.DB](m).Take(f.T.Context(), list, contents))
 		}
 	}
 }

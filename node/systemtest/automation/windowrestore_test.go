@@ -107,11 +107,11 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 }
 
 // TestVotersChangeDuringARun: a run continues only if k of the present voters signed its record.
-// The fleet stays below TrustLevel, where the leader does not have the future voters sign it.
+// The fleet stays below Level8, where the leader does not have the future voters sign it.
 func TestVotersChangeDuringARun(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	const level = entry.TrustLevel - 1
+	const level = entry.Level8 - 1
 	levels := map[string]uint32{"n1": level, "n2": level, "n3": level, "n4": level}
 	sim.Run(t, 1, 3, sim.Options{Levels: levels}, func(f *sim.Fleet) {
 		f.SetRunTime(10 * time.Second)

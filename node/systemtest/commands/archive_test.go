@@ -83,7 +83,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		// A backup must be self-contained.
 		m := f.Nodes[leader].Voter()
 		var backup bytes.Buffer
-		testcheck.NoError(t, m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup))
+		testcheck.NoError(t, m.StateWriter.WriteState(t.Context(), false, entry.MaxLevel, &backup))
 		fsm := raftfsm.New(f.Credential.Fleet)
 		testcheck.NoError(t, fsm.Restore(io.NopCloser(&backup)))
 		if rows := fsm.Store().Invocations(id); len(rows) != 4 || rows[0].State != fleet.Success {
@@ -101,7 +101,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		// If all voters lose it, listing the command fails with a hint, but backups still work.
 		for _, name := range []string{"n1", "n2", "n3"} {
 			testcheck.NoError(t, f.Nodes[name].Voter().Histories().Remove(d))
-			f.Nodes[name].Voter().Control.ForgetHistory()
+			f.Nodes[name].Voter().StateWriter.ForgetHistory()
 		}
 		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
 		testcheck.Error(t, err, fleet.Unavailable, string(id))
@@ -111,7 +111,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		t.Log(err)
 
 		backup.Reset()
-		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
+		if err := m.StateWriter.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Errorf("backup with a lost history: got %v, want success", err)
 		}
 		fsm = raftfsm.New(f.Credential.Fleet)

@@ -149,7 +149,7 @@ func TestRepeatedRequestIsAnsweredOnce(t *testing.T) {
 		ids := map[string]bool{}
 		for range 2 {
 			for _, n := range f.Nodes {
-				answer, err := n.Voter().Control.Mutate(t.Context(), "SendCommand", body, proof)
+				answer, err := n.Voter().StateWriter.Mutate(t.Context(), "SendCommand", body, proof)
 				testcheck.NoError(t, err)
 				var sent ssm.SendCommandResult
 				testcheck.NoError(t, json.Unmarshal(answer, &sent))

@@ -320,7 +320,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 	ask := func(name string) (fleet.CommandID, error) {
 		ctx, cancel := context.WithTimeout(k.T.Context(), 20*time.Second)
 		defer cancel()
-		answer, err := k.Nodes[name].Voter().Control.Mutate(ctx, "SendCommand", body, proof)
+		answer, err := k.Nodes[name].Voter().StateWriter.Mutate(ctx, "SendCommand", body, proof)
 		if err != nil {
 			return "", err
 		}

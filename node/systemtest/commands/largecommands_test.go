@@ -46,7 +46,7 @@ func fillFleet(t *testing.T, api *client.Client, store *state.Store) {
 // them. The hosts are offline, so each round ends as soon as it starts.
 func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	testcheck.Long(t)
-	for _, level := range []uint32{entry.RoundLevel - 1, entry.RoundLevel} {
+	for _, level := range []uint32{entry.Level6 - 1, entry.Level6} {
 		synctest.Test(t, func(t *testing.T) {
 			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": level}})
 			defer f.StopAll()
@@ -64,7 +64,7 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 			testcheck.NoError(t, err)
 
 			id, err := install.Detach(ctx, api, plan, limits)
-			if level < entry.RoundLevel {
+			if level < entry.Level6 {
 				testcheck.Error(t, err, fleet.TooLarge, "the IDs of its 10099 hosts total")
 				return
 			}
@@ -91,7 +91,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		f := sim.New(t, 1, 0)
 		defer f.StopAll()
 		api, store := f.Client(), f.Nodes["n1"].Voter().Store()
-		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
+		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.Level5 })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		fillFleet(t, api, store)

@@ -39,7 +39,7 @@ func TestOutputDuringPartition(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		r, err := f.Nodes[reader].Voter().Control.Blob(ctx, f.Nodes["n4"].ID(), detail)
+		r, err := f.Nodes[reader].Voter().StateWriter.Blob(ctx, f.Nodes["n4"].ID(), detail)
 		if err != nil {
 			t.Fatalf("reading on %s while the others are cut off: got %v, want the output", reader, err)
 		}

@@ -29,7 +29,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		// Give a follower a dispatcher that sends no cancels, and make it the leader.
 		m := f.Nodes[evil].Voter()
 		m.Delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
-			Store: m.Store, Propose: m.Control.Propose, Collect: m.Signer.Collect, StaleMint: cosign.ErrStaleMint,
+			Store: m.Store, Propose: m.StateWriter.Propose, Collect: m.Signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 				return rpc.MethodDeliver.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 			},

@@ -22,7 +22,7 @@ func TestApplyBelowChangeLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const voters, otherHosts, withContents = 1, 0, false
-		f := sim.NewWith(t, voters, otherHosts, sim.Options{Levels: map[string]uint32{"n1": entry.ChangeLevel - 1}})
+		f := sim.NewWith(t, voters, otherHosts, sim.Options{Levels: map[string]uint32{"n1": entry.Level7 - 1}})
 		defer f.StopAll()
 		api, err := client.Open(t.Context(), f.Credential, client.Options{Dial: f.OperatorHost.DialContext})
 		testcheck.NoError(t, err)

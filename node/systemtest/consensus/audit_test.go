@@ -69,7 +69,7 @@ func proposeAll(f *sim.Fleet, callers int, entries []entry.Body) {
 	for first := range callers {
 		wg.Go(func() {
 			for i := first; i < len(entries); i += callers {
-				a, err := leader.Voter().Control.Propose(f.T.Context(), entries[i])
+				a, err := leader.Voter().StateWriter.Propose(f.T.Context(), entries[i])
 				if err != nil || a.Err != nil {
 					f.T.Errorf("proposing entry %d returned %v, and applying it %v; want no errors", i, err, a.Err)
 					return

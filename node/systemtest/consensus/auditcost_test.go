@@ -52,7 +52,7 @@ func TestAuditCost(t *testing.T) {
 	const turns = auditformat.SegmentLines / turnSize
 	for range rounds {
 		t.Run("round", func(t *testing.T) {
-			fleets := [2]*sim.Fleet{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}
+			fleets := [2]*sim.Fleet{newFleetAt(t, 4), newFleetAt(t, entry.Level5)}
 			for i, load := range loads {
 				for turn := range turns {
 					for _, f := range rand.Perm(2) {
@@ -100,7 +100,7 @@ func timeProposals(f *sim.Fleet, load auditLoad, series int) time.Duration {
 		wg.Go(func() {
 			for i := first; i < len(entries); i += load.callers {
 				a := entries[i].(interface{ Signed() *entry.Authority }).Signed()
-				if _, err := leader.Control.Mutate(f.T.Context(), load.operation, a.Request, a.Proof); err != nil {
+				if _, err := leader.StateWriter.Mutate(f.T.Context(), load.operation, a.Request, a.Proof); err != nil {
 					f.T.Error(err)
 					return
 				}

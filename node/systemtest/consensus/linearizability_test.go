@@ -293,7 +293,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 
 	hashes := map[string]string{}
 	for name, n := range h.Nodes {
-		if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
+		if _, err := n.Voter().StateWriter.Read(t.Context(), false); err != nil {
 			t.Errorf("the final read on %s returned %v, want success", name, err)
 		}
 		hashes[n.RaftMember().FSM.Hash().String()] = name

@@ -321,7 +321,7 @@ func createActivationViaNode(f *sim.Fleet, n *sim.Node) (fleet.ActivationID, err
 
 	ctx, cancel := context.WithTimeout(f.T.Context(), 5*time.Second)
 	defer cancel()
-	answer, err := m.Control.Mutate(ctx, "CreateActivation", body, proof)
+	answer, err := m.StateWriter.Mutate(ctx, "CreateActivation", body, proof)
 	if err != nil {
 		return "", err
 	}
@@ -667,7 +667,7 @@ func TestQuorumChanges(t *testing.T) {
 		load.Wait()
 
 		last := f.Nodes[f.AwaitLeader()].Voter()
-		_, err := last.Control.Read(t.Context(), false)
+		_, err := last.StateWriter.Read(t.Context(), false)
 		testcheck.NoError(t, err)
 
 		lost := 0
@@ -897,7 +897,7 @@ func TestStoppingVoterIsOnlyUnavailable(t *testing.T) {
 
 		ctx, stop := context.WithCancel(t.Context())
 		time.AfterFunc(50*time.Millisecond, stop)
-		_, err := f.Nodes["n1"].Voter().Control.Enrol(ctx, nil)
+		_, err := f.Nodes["n1"].Voter().StateWriter.Enrol(ctx, nil)
 
 		testcheck.Error(t, err, fleet.Unavailable, "stopped waiting")
 	})

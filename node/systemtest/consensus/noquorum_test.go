@@ -83,11 +83,11 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		f.Net.Partition([]*memnet.Host{f.Hosts[leader], f.OperatorHost}, others)
 		time.Sleep(5 * time.Second)
 
-		if _, err := old.Control.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
+		if _, err := old.StateWriter.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
 			t.Errorf("a read on the minority side: %v, want no quorum", err)
 		}
 		now := f.AwaitLeaderOtherThan(leader)
-		if _, err := f.Nodes[now].Voter().Control.Read(t.Context(), false); err != nil {
+		if _, err := f.Nodes[now].Voter().StateWriter.Read(t.Context(), false); err != nil {
 			t.Errorf("a read on the majority side: %v, want success", err)
 		}
 		c := f.Client() // reaches only the old leader
@@ -101,7 +101,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var hashes []string
 		for name, n := range f.Nodes {
-			if _, err := n.Voter().Control.Read(t.Context(), false); err != nil {
+			if _, err := n.Voter().StateWriter.Read(t.Context(), false); err != nil {
 				t.Errorf("a read on %s after the partition healed: %v, want success", name, err)
 			}
 			hashes = append(hashes, n.RaftMember().FSM.Hash().String())

@@ -32,7 +32,7 @@ func replicates(f *sim.Fleet, name string) bool {
 // must not accept it, because a peer in Raft can rewrite the fleet's state.
 func TestFormerQuorumKeyOfAnEligibleHost(t *testing.T) {
 	t.Parallel()
-	for name, levelAtFirst := range map[string]uint32{"added by this release": entry.MaxLevel, "added by 0.5.0": entry.TrustLevel - 1} {
+	for name, levelAtFirst := range map[string]uint32{"added by this release": entry.MaxLevel, "added by 0.5.0": entry.Level8 - 1} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := sim.NewWith(t, 1, 1, sim.Options{Levels: map[string]uint32{"n1": levelAtFirst}})

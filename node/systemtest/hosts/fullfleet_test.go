@@ -25,7 +25,7 @@ func TestJoinAFullFleet(t *testing.T) {
 		defer f.StopAll()
 		voter, dial := f.Nodes["n1"], f.Hosts["n2"].DialContext
 		store := voter.Voter().Store()
-		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.SizeLevel })
+		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.Level5 })
 		if ws := voter.LocalStatus().Warnings; includesCode(ws, "FleetSize") {
 			t.Errorf("a fleet of two warns of %+v, want no FleetSize", ws)
 		}

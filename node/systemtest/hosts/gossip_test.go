@@ -510,7 +510,7 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 			n := f.Nodes[f.AwaitLeaderOtherThan("n1")]
 			m := n.Voter()
 			key := bytes.Repeat([]byte{7}, entry.GossipKeySize)
-			_, err := m.Control.Propose(t.Context(), &entry.GossipKey{
+			_, err := m.StateWriter.Propose(t.Context(), &entry.GossipKey{
 				Stamp: time.Now().UnixNano(), Step: entry.GossipKeyMade, Version: m.Store().GossipKeys().Version, Key: key,
 			})
 			return err == nil

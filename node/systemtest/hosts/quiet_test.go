@@ -84,7 +84,7 @@ func TestQuietHosts(t *testing.T) {
 			})
 		})
 	}
-	older := map[string]uint32{"n1": entry.QuietLevel - 1, "n2": entry.QuietLevel - 1, "n3": entry.QuietLevel - 1}
+	older := map[string]uint32{"n1": entry.Level6 - 1, "n2": entry.Level6 - 1, "n3": entry.Level6 - 1}
 
 	run("an idle host keeps its connections and omits heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
 		links := func() (all []rpc.Link) {

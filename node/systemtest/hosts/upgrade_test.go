@@ -331,7 +331,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 		if f.Nodes["n3"].Voter() == nil {
 			t.Fatal("n3 is no longer a quorum member, want it back after the rollback")
 		}
-		if _, err := f.Nodes["n3"].Voter().Control.Read(t.Context(), false); err != nil {
+		if _, err := f.Nodes["n3"].Voter().StateWriter.Read(t.Context(), false); err != nil {
 			t.Fatalf("a read on n3 returned %v, want it to follow the log", err)
 		}
 

@@ -224,7 +224,7 @@ func storeReports(ctx context.Context, t *testing.T, f *devfleet.Fleet, hosts []
 	}
 
 	store := func(voter *node.Node) error {
-		facts := sim.QuorumPart[*inventorydb.Facts](sim.Inspect(voter).Voter())
+		facts := sim.QuorumPart[*inventorydb.DB](sim.Inspect(voter).Voter())
 		for _, report := range reports {
 			contents := map[fleet.Digest][]byte{}
 			for _, digest := range inventory.Missing(report, nil, facts.Has) {

@@ -120,10 +120,10 @@ func (y *year) applyCommit(args []string) error {
 		return errSkipped
 	}
 	level := y.Nodes[leader].StateMachine().Store().Features()
-	if level < entry.ChangeLevel {
+	if level < entry.Level7 {
 		return errSkipped // apply would warn that it is not atomic
 	}
-	if level < entry.TrustLevel && strings.Contains(edits, "label") {
+	if level < entry.Level8 && strings.Contains(edits, "label") {
 		return errSkipped // the voters cannot yet keep the earlier labels
 	}
 

@@ -80,7 +80,7 @@ func (h *templateHost) execute(ctx context.Context, name, text string) (string, 
 }
 
 // checkReadsWereSeen fails if the voters may not have compared the template's calls of param with the
-// roles of its sender. Below entry.TrustLevel, they cannot parse a template that calls a new function.
+// roles of its sender. Below entry.Level8, they cannot parse a template that calls a new function.
 func (h *templateHost) checkReadsWereSeen(ctx context.Context) error {
 	if h.readsSeen || !hosttemplate.UsesNewFunctions(h.text) {
 		h.readsSeen = true
@@ -94,8 +94,8 @@ func (h *templateHost) checkReadsWereSeen(ctx context.Context) error {
 			return errors.New("cannot get the feature level from the voters")
 		}
 	}
-	if level() < entry.TrustLevel {
-		return fmt.Errorf("a template that calls param beside default or atLeast requires feature level %d; upgrade the voters", entry.TrustLevel)
+	if level() < entry.Level8 {
+		return fmt.Errorf("a template that calls param beside default or atLeast requires feature level %d; upgrade the voters", entry.Level8)
 	}
 	h.readsSeen = true
 	return nil

@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // A host that a window's scan did not reach may lack fixes that were published since its last scan.
 // This file records such hosts, in the same way as those that an installation did not reach.

@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // The requests of hosts. Their content is untrusted.
 

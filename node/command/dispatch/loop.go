@@ -26,10 +26,10 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// follower is the leader's in-memory delivery state for one command; it is unrelated to Raft's
-// followers. Each step goes through the targets' committed rows, and sends the order that each
-// calls for, with retries until the row advances. So this state is safe to lose.
-type follower struct {
+// deliveryLoop is the leader's in-memory delivery state for one command. Each step goes through the
+// targets' committed rows, and sends the order that each calls for, with retries until the row advances.
+// So this state is safe to lose.
+type deliveryLoop struct {
 	d      *Dispatcher
 	ticket []byte       // encoded signed ticket
 	mint   uint32       // mint number of the ticket
@@ -56,19 +56,19 @@ type follower struct {
 	wg          sync.WaitGroup // delivery goroutines
 }
 
-// follow drives one command until it finishes.
-func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
-	lead := ctx // for the relay tree, which outlives the follower
+// runLoop drives one command until it finishes.
+func (d *Dispatcher) runLoop(ctx context.Context, id fleet.CommandID) error {
+	lead := ctx // for the relay tree, which outlives the delivery loop
 	ctx, cancel := context.WithCancel(ctx)
-	f := &follower{
+	l := &deliveryLoop{
 		d:             d,
 		hosts:         map[uint32]*host{},
 		ticketBackoff: sleep.Backoff{First: firstRetry, Max: maxCollectRetry},
 		lastDelivery:  d.cfg.Now(),
 		outcomes:      make(chan outcome, maxPerCommand),
 	}
-	defer f.wg.Wait()
-	defer f.endFanout(id)
+	defer l.wg.Wait()
+	defer l.endFanout(id)
 	defer cancel()
 
 	var ended time.Time
@@ -84,7 +84,7 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		if c == nil {
 			return fmt.Errorf("command %s no longer exists", id)
 		}
-		f.rows.update(store.View, c)
+		l.rows.update(store.View, c)
 
 		if !c.Open() {
 			if ended.IsZero() {
@@ -92,19 +92,19 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 				ended = d.cfg.Now()
 			}
 			// Hosts may still be waiting for a release, so keep sending them cancellations for a while.
-			if f.allNotified(c) || d.cfg.Now().Sub(ended) >= cleanupTime {
+			if l.allNotified(c) || d.cfg.Now().Sub(ended) >= cleanupTime {
 				return nil
 			}
 		}
 
-		wait, err := f.step(lead, ctx, store, c)
+		wait, err := l.step(lead, ctx, store, c)
 		if err != nil && err.Error() != warned {
 			warned = err.Error()
 			d.cfg.Logger.Warn("command delivery delayed", "command", id, "err", err)
 		}
 
 		due := time.After(wait) // started first, so that the pause in throttle counts toward it
-		if handled := f.throttle(ctx, c); handled {
+		if handled := l.throttle(ctx, c); handled {
 			continue
 		}
 		select {
@@ -113,10 +113,10 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 		case <-trustChanged:
 		case <-changed:
 		case <-abandoned:
-		case o := <-f.outcomes:
-			f.handleOutcome(ctx, c, o)
-			for range len(f.outcomes) {
-				f.handleOutcome(ctx, c, <-f.outcomes)
+		case o := <-l.outcomes:
+			l.handleOutcome(ctx, c, o)
+			for range len(l.outcomes) {
+				l.handleOutcome(ctx, c, <-l.outcomes)
 			}
 		}
 		if ctx.Err() != nil {
@@ -129,22 +129,22 @@ func (d *Dispatcher) follow(ctx context.Context, id fleet.CommandID) error {
 const stepRetry = time.Second
 
 // step sends the orders that are due and returns how long to wait before the next step.
-// lead lasts as long as the leadership, and ctx as long as the follower.
-func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
-	now := f.d.cfg.Now()
+// lead lasts as long as the leadership, and ctx as long as the delivery loop.
+func (l *deliveryLoop) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
+	now := l.d.cfg.Now()
 	trust := store.Trust().Version
-	f.restored = store.PredatesRestore(c.Created)
-	todo := f.refreshOrders(c, trust, now)
-	f.probeSuspects(&todo, store, c, now)
+	l.restored = store.PredatesRestore(c.Created)
+	todo := l.refreshOrders(c, trust, now)
+	l.probeSuspects(&todo, store, c, now)
 
 	if len(todo.offline) > 0 {
-		if err := f.proposeGivingUp(ctx, c, todo.offline, now); err != nil {
+		if err := l.proposeGivingUp(ctx, c, todo.offline, now); err != nil {
 			return stepRetry, err
 		}
 		return 0, nil // c is out of date
 	}
 	if todo.extend {
-		extended, err := f.extendDelivery(ctx, store, c, now)
+		extended, err := l.extendDelivery(ctx, store, c, now)
 		if err != nil {
 			return stepRetry, err
 		}
@@ -155,9 +155,9 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 
 	wait := cleanupTime // a finished command is followed for this long, to send cancellations
 	if c.Open() {
-		expiry := f.expiryTime(c, todo.giveUp)
+		expiry := l.expiryTime(c, todo.giveUp)
 		if !now.Before(expiry) {
-			return stepRetry, f.proposeExpiry(ctx, store, c, now)
+			return stepRetry, l.proposeExpiry(ctx, store, c, now)
 		}
 		wait = expiry.Sub(now)
 	}
@@ -165,75 +165,75 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		wait = min(wait, todo.nextDue.Sub(now))
 	}
 
-	untilRelease, err := f.releaseNext(ctx, store, c, now)
+	untilRelease, err := l.releaseNext(ctx, store, c, now)
 	if err != nil { // the other orders must still be sent
-		f.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
+		l.d.cfg.Logger.Debug("failed to release the next targets", "command", c.ID, "err", err)
 	}
 	wait = min(wait, untilRelease)
-	if len(f.suspects) > 0 {
+	if len(l.suspects) > 0 {
 		wait = min(wait, linkCheck)
 	}
 
 	// These orders need no ticket, so they go out even if none can be signed.
-	if err := f.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {
+	if err := l.cancelAndRelease(ctx, store, c, todo.due[orderCancel], todo.due[orderRelease]); err != nil {
 		return min(wait, stepRetry), err
 	}
-	wait = f.untilResend(todo.due[orderCancel], now, wait)
-	wait = f.untilResend(todo.due[orderRelease], now, wait)
+	wait = l.untilResend(todo.due[orderCancel], now, wait)
+	wait = l.untilResend(todo.due[orderRelease], now, wait)
 
-	for _, index := range f.withinLimit(todo.due[orderQuery]) {
-		f.query(ctx, c, index)
+	for _, index := range l.withinLimit(todo.due[orderQuery]) {
+		l.query(ctx, c, index)
 	}
 
-	return f.deliverDue(lead, ctx, store, c, todo.due[orderDeliver], now, wait)
+	return l.deliverDue(lead, ctx, store, c, todo.due[orderDeliver], now, wait)
 }
 
 // proposeExpiry ends the rows that are past their deadline, with the known reasons why their hosts
 // did not accept the command.
-func (f *follower) proposeExpiry(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) error {
-	_, err := f.d.cfg.Propose(ctx, &entry.Expire{
+func (l *deliveryLoop) proposeExpiry(ctx context.Context, store *state.Store, c *fleet.Command, now time.Time) error {
+	_, err := l.d.cfg.Propose(ctx, &entry.Expire{
 		Stamp:        now.UnixNano(),
 		Command:      c.ID,
 		Attempt:      c.Attempt,
-		Said:         f.refusals(),
-		NotAttempted: f.notAttempted(store, c),
+		Said:         l.refusals(),
+		NotAttempted: l.notAttempted(store, c),
 	})
 	return err
 }
 
 // deliverDue obtains a ticket, and sends the command to the ready targets, through relays if there
 // are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
-func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
+func (l *deliveryLoop) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
 	now time.Time, wait time.Duration) (time.Duration, error) {
-	ready = f.refuseOutdated(ctx, store, c, ready, now)
-	waiting := f.stagedTargets(c)
-	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
+	ready = l.refuseOutdated(ctx, store, c, ready, now)
+	waiting := l.stagedTargets(c)
+	if len(ready)+len(waiting) == 0 || l.busy >= maxPerCommand {
 		return wait, nil
 	}
 
-	if now.Before(f.ticketRetryAt) {
-		return min(wait, f.ticketRetryAt.Sub(now)), nil
+	if now.Before(l.ticketRetryAt) {
+		return min(wait, l.ticketRetryAt.Sub(now)), nil
 	}
-	if err := f.ensureTicket(ctx, c, now); err != nil {
-		f.ticketRetryAt = now.Add(f.ticketBackoff.Next())
-		return min(wait, f.ticketRetryAt.Sub(now)), err
+	if err := l.ensureTicket(ctx, c, now); err != nil {
+		l.ticketRetryAt = now.Add(l.ticketBackoff.Next())
+		return min(wait, l.ticketRetryAt.Sub(now)), err
 	}
-	f.ticketBackoff.Reset()
+	l.ticketBackoff.Reset()
 
-	direct := f.deliverViaRelays(lead, ctx, store, c, ready, waiting)
-	for _, index := range f.withinLimit(direct) {
-		f.deliver(ctx, store, c, index)
+	direct := l.deliverViaRelays(lead, ctx, store, c, ready, waiting)
+	for _, index := range l.withinLimit(direct) {
+		l.deliver(ctx, store, c, index)
 	}
 	return wait, nil
 }
 
 // expiryTime returns when to propose an Expire entry for a row whose deadline is giveUp.
-func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
+func (l *deliveryLoop) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 	at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
 
 	// Hosts could not report while there was no leader, so a new leader gives them time to retry.
-	inherited := c.Created < f.d.since.UnixNano()
-	afterTakeover := f.d.since.Add(takeover)
+	inherited := c.Created < l.d.since.UnixNano()
+	afterTakeover := l.d.since.Add(takeover)
 	if inherited && at.Before(afterTakeover) {
 		return afterTakeover
 	}
@@ -242,36 +242,36 @@ func (f *follower) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 
 // cancelAndRelease sends cancellations and releases through the relay tree, and directly to the
 // targets that the tree does not cover.
-func (f *follower) cancelAndRelease(ctx context.Context, store *state.Store, c *fleet.Command, cancels, releases []uint32) error {
-	directCancels, err := f.cancelViaRelays(c, cancels)
+func (l *deliveryLoop) cancelAndRelease(ctx context.Context, store *state.Store, c *fleet.Command, cancels, releases []uint32) error {
+	directCancels, err := l.cancelViaRelays(c, cancels)
 	if err != nil {
 		return err
 	}
-	if err := f.renewLateReleases(ctx, store, c, releases); err != nil {
+	if err := l.renewLateReleases(ctx, store, c, releases); err != nil {
 		return err
 	}
-	directReleases, err := f.releaseViaRelays(store, c, releases)
+	directReleases, err := l.releaseViaRelays(store, c, releases)
 	if err != nil {
 		return err
 	}
 
 	// Cancellations get the free delivery slots first.
-	if some := f.withinLimit(directCancels); len(some) > 0 {
-		if err := f.cancel(ctx, store, c, some); err != nil {
+	if some := l.withinLimit(directCancels); len(some) > 0 {
+		if err := l.cancel(ctx, store, c, some); err != nil {
 			return err
 		}
 	}
-	if some := f.withinLimit(directReleases); len(some) > 0 {
-		return f.release(ctx, store, c, some)
+	if some := l.withinLimit(directReleases); len(some) > 0 {
+		return l.release(ctx, store, c, some)
 	}
 	return nil
 }
 
 // untilResend shortens wait to the time when the first of these targets needs its order again. A
 // relayed order has no outcome that would start a step.
-func (f *follower) untilResend(indexes []uint32, now time.Time, wait time.Duration) time.Duration {
+func (l *deliveryLoop) untilResend(indexes []uint32, now time.Time, wait time.Duration) time.Duration {
 	for _, index := range indexes {
-		if h := f.host(index); !h.busy && h.next.After(now) {
+		if h := l.host(index); !h.busy && h.next.After(now) {
 			wait = min(wait, h.next.Sub(now))
 		}
 	}
@@ -280,8 +280,8 @@ func (f *follower) untilResend(indexes []uint32, now time.Time, wait time.Durati
 
 // withinLimit returns as many of indexes as the command has free delivery slots. Those that have
 // been due the longest go first, or retries to hosts that time out could take every slot.
-func (f *follower) withinLimit(indexes []uint32) []uint32 {
-	free := maxPerCommand - f.busy
+func (l *deliveryLoop) withinLimit(indexes []uint32) []uint32 {
+	free := maxPerCommand - l.busy
 	if free <= 0 {
 		return nil
 	}
@@ -289,16 +289,16 @@ func (f *follower) withinLimit(indexes []uint32) []uint32 {
 		return indexes
 	}
 
-	byDueTime := func(a, b uint32) int { return f.host(a).next.Compare(f.host(b).next) }
+	byDueTime := func(a, b uint32) int { return l.host(a).next.Compare(l.host(b).next) }
 	chosen := slices.SortedStableFunc(slices.Values(indexes), byDueTime)[:free]
 	slices.Sort(chosen) // signed orders list their targets in ascending order
 	return chosen
 }
 
 // refusals returns the reasons given by hosts that did not accept the command.
-func (f *follower) refusals() []entry.Said {
+func (l *deliveryLoop) refusals() []entry.Said {
 	var all []entry.Said
-	for index, h := range f.hosts {
+	for index, h := range l.hosts {
 		if h.refusal != "" && !h.accepted {
 			all = append(all, entry.Said{Index: index, Text: h.refusal})
 		}

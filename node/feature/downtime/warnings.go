@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // The leader records the problems of patched hosts as conditions, which are keys and values in the
 // replicated state (see monitor.go). This file turns them into status warnings.

@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // The commands of "fleet reboot" take turns with each other and with patch installations.
 

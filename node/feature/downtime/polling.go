@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // This file limits the monitor's queries in a large run. Hosts that are installing are queried in
 // rotation, which delays only warnings and explanations: the gate itself asks a cluster's members before

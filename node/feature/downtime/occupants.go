@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // The members of a cluster are patched or rebooted one at a time, even by different commands. Voters
 // go after the other hosts, and the leader, on which this code runs, goes last. This file finds the

@@ -1,11 +1,11 @@
-// Package patchgate coordinates patching on the leader. It decides which host may start
-// (turn.go), keeps clusters available (cluster.go), chooses canaries by package (canary.go),
-// raises alarms (monitor.go), and announces runs (announce.go). Associations that drain their hosts
-// take turns under the same rules (drain.go).
+// Package downtime decides on the leader when a host may leave service, for a patch installation, a reboot
+// or an association that drains it (drain.go). It gives hosts their turns (turn.go), keeps clusters available
+// (cluster.go), chooses canaries by package (canary.go), raises alarms (monitor.go), and announces patch runs
+// (announce.go).
 //
 // The gate asks hosts whether they are in service. The state needed to handle an unreachable
 // host is committed before the host leaves service, and so survives a change of leader.
-package patchgate
+package downtime
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 // An association is a job that hosts apply repeatedly. It can have scripts (hooks) that take a host
 // out of service for each change, which is called draining. The members of a cluster must drain one

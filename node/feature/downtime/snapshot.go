@@ -1,4 +1,4 @@
-package patchgate
+package downtime
 
 import (
 	"context"
