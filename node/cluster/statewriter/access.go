@@ -92,7 +92,7 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	return view
 }
 
-// requireAccessLevel rejects a request or role that has the fields of entry.NamesAccessFields, a personal account or
+// requireAccessLevel rejects a request or role that has tunnels, terms, a personal account or
 // limits on DefinePackage, unless all voters support it.
 func (w *Writer) requireAccessLevel(ctx context.Context, body []byte) error {
 	level := w.cfg.FSM.Store().Features()

@@ -21,7 +21,7 @@ import (
 )
 
 // startAction starts step i. Unless it returns an error, the step has ended or has something to poll.
-func (r *run) startAction(i int, s *runbook.Step) error {
+func (r *runbookRun) startAction(i int, s *runbook.Step) error {
 	step := &r.e.Steps[i]
 	switch s.Action {
 	case runbook.ActionCommand, runbook.ActionScript, runbook.ActionWebhook:
@@ -46,7 +46,7 @@ func (r *run) startAction(i int, s *runbook.Step) error {
 	return nil // the other actions do all their work in pollAction
 }
 
-func (r *run) takeBranch(i int, s *runbook.Step) error {
+func (r *runbookRun) takeBranch(i int, s *runbook.Step) error {
 	next, err := s.Branch(r.scope)
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (r *run) takeBranch(i int, s *runbook.Step) error {
 	return nil
 }
 
-func (r *run) assignVariable(i int, s *runbook.Step) error {
+func (r *runbookRun) assignVariable(i int, s *runbook.Step) error {
 	name, value, err := s.Assign(r.book, r.scope)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (r *run) assignVariable(i int, s *runbook.Step) error {
 }
 
 // startSleep moves the step's deadline to its wake time, at which poll ends it successfully.
-func (r *run) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
+func (r *runbookRun) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
 	now := time.Unix(0, r.in.Time)
 	wake, err := s.Wake(r.scope, now)
 	if err != nil {
@@ -101,7 +101,7 @@ func (r *run) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
 	return nil
 }
 
-func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
+func (r *runbookRun) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
 	if step.Cleanup { // an onCancel step, which runs after a stop
 		return errFinal{errors.New("a run that was stopped cannot wait for a person")}
 	}
@@ -127,7 +127,7 @@ func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
 }
 
 // poll ends the open step i if it can.
-func (r *run) poll(i int) {
+func (r *runbookRun) poll(i int) {
 	step := &r.e.Steps[i]
 	stopped := r.e.Run.Stopping != 0 && !r.survivesStop(step)
 	late := step.Deadline != 0 && r.in.Time >= step.Deadline
@@ -149,7 +149,7 @@ func (r *run) poll(i int) {
 }
 
 // cancelStepCommand cancels the command of a step that was stopped or is past its deadline.
-func (r *run) cancelStepCommand(step *fleet.ExecutionStep, stopped bool) {
+func (r *runbookRun) cancelStepCommand(step *fleet.ExecutionStep, stopped bool) {
 	if step.Cancelled {
 		return
 	}
@@ -167,7 +167,7 @@ func (r *run) cancelStepCommand(step *fleet.ExecutionStep, stopped bool) {
 
 // pollAction polls step i, which has neither a command nor child runs. If it is past its deadline
 // (late) and still cannot end, it times out.
-func (r *run) pollAction(i int, late bool) {
+func (r *runbookRun) pollAction(i int, late bool) {
 	step := &r.e.Steps[i]
 
 	var waiting error // what the step still waits for
@@ -209,7 +209,7 @@ func (r *run) pollAction(i int, late bool) {
 var errDiffers = errors.New("the condition does not hold")
 
 // callOperation ends step i if its SSM operation succeeds, and the response is as desired.
-func (r *run) callOperation(i int, s *runbook.Step) error {
+func (r *runbookRun) callOperation(i int, s *runbook.Step) error {
 	api, request, err := s.Call(r.scope)
 	if err != nil {
 		return err
@@ -259,7 +259,7 @@ func (r *run) callOperation(i int, s *runbook.Step) error {
 }
 
 // keepResults stores the outputs that a step selects from its result.
-func (r *run) keepResults(s *runbook.Step, result runbook.Value) error {
+func (r *runbookRun) keepResults(s *runbook.Step, result runbook.Value) error {
 	outputs, err := s.Results(result)
 	setErr := r.set(outputs) // even after an error, as in callOperation
 	return cmp.Or(err, setErr)

@@ -110,7 +110,7 @@ func (a *Active) WaitsForVoters(n *fleet.Node) bool {
 
 // bindActive binds the revision that r.e rolled out. It returns nil if this release cannot read it.
 // settled is the stamp of the association's last rollout.
-func (r *run) bindActive(settled int64) *Active {
+func (r *associationRun) bindActive(settled int64) *Active {
 	version := r.SourceOf(&r.e)
 	content, err := association.Parse(r.DefinedContent(version.Content))
 	if err != nil {
@@ -129,8 +129,7 @@ func (r *run) bindActive(settled int64) *Active {
 		Paused:   r.Paused(r.e.Type, r.e.Name),
 	}
 
-	r.association = content
-	r.window = association.Rollout(content)
+	r.setAssociation(content)
 
 	// Use only the versions that the rollout read. Nil pins would allow any version, which is right
 	// only for patch installations: each of those reads the current baseline.
@@ -147,7 +146,7 @@ func (r *run) bindActive(settled int64) *Active {
 }
 
 // bindJob sets the job of a, and the hosts on which its owner may run it.
-func (r *run) bindJob(a *Active, version *fleet.DefinitionVersion, task *fleet.WindowTask) error {
+func (r *associationRun) bindJob(a *Active, version *fleet.DefinitionVersion, task *fleet.WindowTask) error {
 	b, err := r.bindAsOwner(version, task)
 	if err != nil {
 		return err
@@ -183,7 +182,7 @@ func (r *run) bindJob(a *Active, version *fleet.DefinitionVersion, task *fleet.W
 
 // setActiveProblem records why an association cannot run. It stays assigned to the owner's hosts, so
 // that they report the problem.
-func (r *run) setActiveProblem(a *Active, task *fleet.WindowTask, err error) {
+func (r *associationRun) setActiveProblem(a *Active, task *fleet.WindowTask, err error) {
 	a.Err = err
 	a.Problem = truncateReason(err.Error())
 
@@ -194,7 +193,7 @@ func (r *run) setActiveProblem(a *Active, task *fleet.WindowTask, err error) {
 }
 
 // bindAsOwner sets r.owner to the owner of version, and binds task with their current permissions.
-func (r *run) bindAsOwner(version *fleet.DefinitionVersion, task *fleet.WindowTask) (_ *bound, err error) {
+func (r *associationRun) bindAsOwner(version *fleet.DefinitionVersion, task *fleet.WindowTask) (_ *bound, err error) {
 	r.owner, err = r.ActiveOwner(version, r.LastStamp())
 	if err != nil {
 		return nil, err

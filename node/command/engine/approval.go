@@ -70,7 +70,7 @@ func (r *run) signer(signal *state.Request) (*fleet.Operator, error) {
 
 // isResumeAuthorized reports whether the signer of a stored resume signal controls the run. The check is
 // repeated here because snapshot verification cannot establish who owned the run.
-func (r *run) isResumeAuthorized(signal *state.Request) bool {
+func (r *runbookRun) isResumeAuthorized(signal *state.Request) bool {
 	by, err := r.signer(signal)
 	return err == nil && raftfsm.Controls(r.View, by, &r.e)
 }
@@ -151,8 +151,10 @@ func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stam
 // tallyApprovals counts the answers to a step. It returns what was approved, or the denial, or neither if
 // more approvals are needed. A subject that cannot be approved, such as one that is too large, also
 // results in a denial.
-func (r *run) tallyApprovals(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
-	subject := sync.OnceValue(func() *plan { return r.plan(step) })
+func (r *run) tallyApprovals(step int, approvers *fleet.Approvers, planOf func(step int) *plan) (
+	approved *plan, counted []fleet.AnswerView, denial error,
+) {
+	subject := sync.OnceValue(func() *plan { return planOf(step) })
 	answers := r.answersWhileWaiting(step, approvers, subject)
 	counted = slices.DeleteFunc(answers, func(a fleet.AnswerView) bool { return a.Lapsed != "" })
 
@@ -205,8 +207,8 @@ func decisionText(approved bool) string {
 }
 
 // pollApproval ends the approval step at index i once it is approved or denied.
-func (r *run) pollApproval(i int, s *runbook.Step) {
-	approved, counted, denial := r.tallyApprovals(i+1, r.e.Steps[i].Approvers)
+func (r *runbookRun) pollApproval(i int, s *runbook.Step) {
+	approved, counted, denial := r.tallyApprovals(i+1, r.e.Steps[i].Approvers, r.runbookPlan)
 	if approved == nil && denial == nil {
 		return // more approvals are needed
 	}
@@ -235,7 +237,7 @@ func (r *run) pollApproval(i int, s *runbook.Step) {
 // recordSubjectDigest stores the digest of a waiting step's original subject, so that an approver who
 // names no digest can be warned if it has changed. If this update of the execution has an effect,
 // such as a label change, that may alter the subject, so the next update stores the digest instead.
-func (r *run) recordSubjectDigest() {
+func (r *anyRun) recordSubjectDigest() {
 	if r.effect != nil || r.Features() < entry.Level6 {
 		return
 	}
@@ -246,15 +248,15 @@ func (r *run) recordSubjectDigest() {
 	}
 
 	// Derive the subject as an approver will: from this record, once it is stored.
-	stored := &run{View: r.View, in: r.in, e: r.e}
+	stored := newAnyRun(&run{View: r.View, in: r.in, e: r.e})
 	stored.e.Sequence++
 	r.e.Steps[step-1].Asked = stored.planOf(step).digest
 }
 
 // pollRoleApproval reports whether the approvers of a pending execution's role have agreed. If not,
 // the execution has ended or stays pending.
-func (r *run) pollRoleApproval() bool {
-	approved, _, err := r.tallyApprovals(roleStep, r.ApproversAt(r.e.Role, state.Present))
+func (r *anyRun) pollRoleApproval() bool {
+	approved, _, err := r.tallyApprovals(roleStep, r.ApproversAt(r.e.Role, state.Present), r.plan)
 	switch {
 	case err != nil:
 		r.setFinalStatus(fleet.ExecutionFailed, err.Error())
@@ -268,7 +270,7 @@ func (r *run) pollRoleApproval() bool {
 }
 
 // planOf loads the stored execution and returns the result of r.plan for a step.
-func (r *run) planOf(step int) *plan {
+func (r *anyRun) planOf(step int) *plan {
 	if r.e.Sequence == 0 { // requested, but not started yet
 		r.broken = r.prepare()
 	} else {
@@ -282,7 +284,7 @@ func (r *run) planOf(step int) *plan {
 
 // CheckStart reports why an execution that a principal asks for could not start.
 func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input) error {
-	r := &run{View: v, in: in, signal: req, starter: by}
+	r := newAnyRun(&run{View: v, in: in, signal: req, starter: by})
 	r.e = fleet.Execution{
 		ID:        fleet.DerivedID("sample"),
 		Type:      req.Type,

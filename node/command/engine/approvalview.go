@@ -22,7 +22,7 @@ import (
 // Approval returns an execution's pending approval request, or else its most recent one, or
 // nil. The subject is included only if detailed is set.
 func Approval(v state.View, row *state.Execution, in Input, detailed bool) *fleet.ApprovalView {
-	r := &run{View: v, in: in, e: row.Execution}
+	r := newAnyRun(&run{View: v, in: in, e: row.Execution})
 	step, approvers := raftfsm.Awaited(v, &row.Execution)
 	view := &fleet.ApprovalView{Waiting: approvers != nil}
 	if !view.Waiting {

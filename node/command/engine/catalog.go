@@ -70,7 +70,7 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 		return
 	}
 
-	r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
+	r := newAssociationRun(&run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}})
 	a := r.bindActive(rollouts.Last.Stamp)
 	if a == nil {
 		return

@@ -103,7 +103,7 @@ func childRateLimits(c *runbook.Child, count int) (parallel, maxErrors int, _ er
 }
 
 // startChildren evaluates the runbook step s, and describes its child runs in step.
-func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
+func (r *runbookRun) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 	if r.e.Run.Depth >= runbook.MaxNesting {
 		return errFinal{fleet.Errorf(fleet.TooLarge, "runbooks can start each other at most %d levels deep", runbook.MaxNesting)}
 	}
@@ -139,7 +139,7 @@ func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
 }
 
 // taskChildren describes the runs of a window's task.
-func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo map[string]string) (*fleet.Children, error) {
+func (r *taskRun) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo map[string]string) (*fleet.Children, error) {
 	if r.e.Type == fleet.RolloutType { // a rollout's approvers would not see the runbook's steps
 		return nil, fleet.Errorf(fleet.Invalid, "a rollout cannot start a runbook")
 	}
@@ -175,7 +175,7 @@ func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo m
 }
 
 // checkRunbookTask reports why a task could not start its runbook, by trying it with a made-up host.
-func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
+func (r *taskRun) checkRunbookTask(task *fleet.WindowTask) error {
 	var sample []*fleet.Node
 	if task.TargetParameter != "" {
 		sample = []*fleet.Node{{ID: fleet.NodeIDOf(fleet.PublicKey{})}}
@@ -186,8 +186,8 @@ func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
 
 // newChildRun returns the derivation of run n of step i, with its inputs. If the inputs are invalid,
 // the error is in the broken field.
-func (r *run) newChildRun(i int, all *fleet.Children, n int) *run {
-	c := &run{View: r.View, in: r.in, owner: r.owner}
+func (r *run) newChildRun(i int, all *fleet.Children, n int) *anyRun {
+	c := newAnyRun(&run{View: r.View, in: r.in, owner: r.owner})
 	c.e = fleet.Execution{
 		ID:      fleet.ChildID(r.e.ID, i, n),
 		Type:    fleet.RunbookType,
@@ -285,7 +285,7 @@ func (r *run) wantsChildren(i int, counts fleet.HostCounts) bool {
 }
 
 // nextChild returns the derivation of a child run that is due, or nil.
-func (r *run) nextChild(row *state.Execution) *run {
+func (r *run) nextChild(row *state.Execution) *anyRun {
 	if row == nil || !row.Open() {
 		return nil
 	}

@@ -96,7 +96,7 @@ func withoutInputs(all *fleet.Children) *fleet.Children {
 }
 
 // pollChildren ends step i of a runbook once its child runs have ended.
-func (r *run) pollChildren(i int, stopped, late bool) {
+func (r *runbookRun) pollChildren(i int, stopped, late bool) {
 	over, childErr := r.settleChildren(i, awaitRunning)
 	if !over {
 		return
@@ -118,7 +118,7 @@ func (r *run) pollChildren(i int, stopped, late bool) {
 
 // childrenStatus returns how a step ends, given the error from settleChildren. With a successful
 // status, the reason names the failures that were tolerated.
-func (r *run) childrenStatus(step *fleet.ExecutionStep, childErr error, stopped, late bool) (_ fleet.ExecutionStatus, reason error) {
+func (r *runbookRun) childrenStatus(step *fleet.ExecutionStep, childErr error, stopped, late bool) (_ fleet.ExecutionStatus, reason error) {
 	if childErr == nil {
 		return fleet.ExecutionSuccess, nil
 	}
@@ -142,7 +142,7 @@ func (r *run) childrenStatus(step *fleet.ExecutionStep, childErr error, stopped,
 }
 
 // childResult returns the outputs of a step with a single child run, under SSM's names.
-func (r *run) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
+func (r *runbookRun) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
 	result := map[string]any{"Status": status}
 	origin := fleet.FromFleet
 
@@ -151,7 +151,7 @@ func (r *run) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
 		return valueOf(result, origin)
 	}
 
-	child := &run{e: row.Execution}
+	child := newRunbookRun(&run{e: row.Execution})
 	texts := []string{}
 	for _, name := range OutputNames(r.View, &row.Execution) {
 		if v, found := child.value(name); found {

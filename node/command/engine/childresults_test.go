@@ -25,7 +25,7 @@ func TestStatusOfAStepWithFailedChildren(t *testing.T) {
 		{name: "a run for many targets tolerates nothing", counts: counts{Succeeded: 2, Failed: 1}, spreads: true, want: fleet.ExecutionFailed},
 	}
 	for _, tt := range tests {
-		r := &run{e: fleet.Execution{Run: &fleet.Run{Spreads: tt.spreads}}}
+		r := newRunbookRun(&run{e: fleet.Execution{Run: &fleet.Run{Spreads: tt.spreads}}})
 		step := &fleet.ExecutionStep{Counts: tt.counts, Children: &fleet.Children{MaxErrors: 1}}
 
 		const stopped = false

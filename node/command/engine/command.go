@@ -23,7 +23,7 @@ import (
 )
 
 // startTaskStep adds the next step of a task. If it cannot be sent, the step has failed.
-func (r *run) startTaskStep(task *fleet.WindowTask) {
+func (r *taskRun) startTaskStep(task *fleet.WindowTask) {
 	step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionInProgress, Started: r.in.Time}
 	err := r.buildTaskStep(task, &step)
 	r.e.Steps = append(r.e.Steps, step)
@@ -46,7 +46,7 @@ func (r *run) startTaskStep(task *fleet.WindowTask) {
 
 // buildTaskStep fills in the next step of a task, and sets its command as that of the record. A task has
 // several steps if it has canaries, or more hosts than fit in one command.
-func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
+func (r *taskRun) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	first := r.lastStep(task.Name) == nil
 	earlier := r.tally(task.Name)
 
@@ -103,7 +103,7 @@ func (r *run) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionStep) e
 }
 
 // markRollout tells hosts which revision a command applies, if it belongs to an association.
-func (r *run) markRollout(b *bound, forCanaries bool) {
+func (r *taskRun) markRollout(b *bound, forCanaries bool) {
 	if r.association == nil {
 		return
 	}
@@ -122,7 +122,7 @@ func hasSeveralCommands(task *fleet.WindowTask, step *fleet.ExecutionStep, first
 // taskCommandID returns the ID for the command of a task's step. It is deterministic, so that after a
 // restore hosts recognize the command and do not run it twice. laterRound is the number of a round
 // from the second on, or else 0. first tells the first two steps apart, and any others follow idle canaries.
-func (r *run) taskCommandID(task *fleet.WindowTask, first bool, laterRound int) fleet.CommandID {
+func (r *taskRun) taskCommandID(task *fleet.WindowTask, first bool, laterRound int) fleet.CommandID {
 	position := fmt.Sprint(first)
 	if n := len(r.canarySteps(task.Name)); n > 1 {
 		position = fmt.Sprint("after canaries ", n)
@@ -135,7 +135,7 @@ func (r *run) taskCommandID(task *fleet.WindowTask, first bool, laterRound int) 
 
 // pendingHosts returns the hosts that a task has yet to run on, and records those that the owner's
 // roles leave out. first is set for the task's first step.
-func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fleet.Node, error) {
+func (r *taskRun) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fleet.Node, error) {
 	targets := window.TargetsOf(r.window, task)
 	if err := r.checkApprovedHosts(task.Name, targets); err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fle
 	// hosts apply it by themselves later. They never do that for a patch installation.
 	hasRounds := r.Features() >= entry.Level6
 	if !hasRounds && r.association != nil && !b.installs {
-		hosts = r.rolloutHosts(task, b, hosts, first)
+		hosts = r.asAssociation().rolloutHosts(task, b, hosts, first)
 	}
 
 	switch {
@@ -160,7 +160,7 @@ func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fle
 }
 
 // attachCommand makes the record carry a command for hosts, and describes the command in its step.
-func (r *run) attachCommand(
+func (r *taskRun) attachCommand(
 	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, command *entry.DerivedCommand, hosts []*fleet.Node,
 ) {
 	if step.Canaries || step.More { // the next step re-evaluates which voters to include
@@ -183,7 +183,7 @@ func (r *run) attachCommand(
 }
 
 // startRunbookTask fills in the step of a task that starts child runs instead of a command.
-func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep, pseudo map[string]string) error {
+func (r *taskRun) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep, pseudo map[string]string) error {
 	hosts := r.untargetedHosts(task, anyCommand)
 	if task.TargetParameter != "" {
 		r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
@@ -203,7 +203,7 @@ var errMayRepeat = fleet.Errorf(fleet.Conflict,
 	"the fleet was restored, and hosts may have run this task already; start it again if they have not")
 
 // repeatable reports whether a second run of a task does no harm.
-func (r *run) repeatable(b *bound) bool {
+func (r *taskRun) repeatable(b *bound) bool {
 	recurs := r.association != nil && r.association.Schedule != fleet.ScheduleOnce
 	return b.installs || recurs
 }

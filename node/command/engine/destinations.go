@@ -13,7 +13,7 @@ import (
 const maxStepDestinations = 2048 // bytes
 
 // stepDestinations returns the bucket and topic of a runbook's step as a command stores them, or "".
-func (r *run) stepDestinations(s *runbook.Step) (string, error) {
+func (r *runbookRun) stepDestinations(s *runbook.Step) (string, error) {
 	if r.Features() < entry.Level7 {
 		return "", nil
 	}

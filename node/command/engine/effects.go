@@ -68,7 +68,7 @@ func (c *labelChange) touches(key string) bool {
 }
 
 // labelChange decodes a request, and resolves its hosts.
-func (r *run) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _ error) {
+func (r *runbookRun) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _ error) {
 	b, _ := json.Marshal(request) // cannot fail: request was decoded from JSON
 	if err := wire.StrictJSON(b, &req); err != nil {
 		return req, nil, fleet.Errorf(fleet.Invalid, "invalid inputs: %v", err)
@@ -100,7 +100,7 @@ func (r *run) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _
 
 // createTags labels the next host of step i. A record has only one effect, so it is called once for
 // each host, and the step's count of successes is the index of the next one.
-func (r *run) createTags(i int, s *runbook.Step) {
+func (r *runbookRun) createTags(i int, s *runbook.Step) {
 	api, request, err := s.Call(r.scope)
 	if err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
@@ -122,7 +122,7 @@ func (r *run) createTags(i int, s *runbook.Step) {
 }
 
 // relabel applies the current step's request to one of its hosts, and reports whether that is the last.
-func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ error) {
+func (r *runbookRun) relabel(api string, request any, hostIndex int) (last bool, _ error) {
 	req, hosts, err := r.labelChange(request)
 	if err != nil {
 		return false, err
@@ -154,7 +154,7 @@ func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ erro
 
 // removeLabels sets the effect that removes labels from n. held lists the temporary labels that the
 // run keeps.
-func (r *run) removeLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
+func (r *runbookRun) removeLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
 	remove := entry.RemoveTagsFromResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), TagKeys: req.TagKeys}
 	if err := r.setEffect(entry.KindRemoveTags, remove); err != nil {
 		return err
@@ -165,7 +165,7 @@ func (r *run) removeLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLab
 
 // addLabels sets the effect that adds labels to n. held lists the temporary labels that the run keeps,
 // without the new ones.
-func (r *run) addLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
+func (r *runbookRun) addLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel) error {
 	if req.Temporary {
 		added, err := r.labelsToHold(n, req.Tags)
 		if err != nil {
@@ -191,7 +191,7 @@ func (r *run) addLabels(n *fleet.Node, req *labelChange, held []fleet.HeldLabel)
 
 // labelsToHold returns those of the temporary tags that the run must remove from n when it ends. A
 // label that the host already has permanently is not among them, so that it stays after the run.
-func (r *run) labelsToHold(n *fleet.Node, tags []entry.Tag) (held []fleet.HeldLabel, _ error) {
+func (r *runbookRun) labelsToHold(n *fleet.Node, tags []entry.Tag) (held []fleet.HeldLabel, _ error) {
 	for _, t := range tags {
 		l := fleet.HeldLabel{Host: n.ID, Key: t.Key, Value: t.Value}
 		value, has := n.Labels[t.Key]

@@ -21,7 +21,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/patchspec"
-	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -68,7 +67,7 @@ type Input struct {
 
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.
 func Next(v state.View, in Input) (*entry.Derive, error) {
-	r := &run{View: v, in: in}
+	r := newAnyRun(&run{View: v, in: in})
 
 	if row := v.Execution(in.Execution); row != nil {
 		if !row.Open() {
@@ -105,14 +104,14 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 
 // startIfDue sets r.e to a new execution of the Input's trigger, association or window, and reports
 // whether one is due.
-func (r *run) startIfDue() (due bool, _ error) {
+func (r *anyRun) startIfDue() (due bool, _ error) {
 	switch {
 	case r.in.Trigger != nil:
 		return r.startTriggered()
 	case r.in.Association != "":
-		return r.startRolloutIfDue()
+		return r.asAssociation().startRolloutIfDue()
 	default:
-		return r.startScheduled()
+		return r.asWindow().startScheduled()
 	}
 }
 
@@ -122,7 +121,7 @@ var forceRecord []byte
 
 // nextEntry advances r.e as far as it can, and returns the entry that records it. before is the
 // encoding of the stored execution. There is no entry if r.e still has that encoding.
-func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
+func (r *anyRun) nextEntry(before []byte) (*entry.Derive, error) {
 	if r.e.Status == fleet.ExecutionPending {
 		return nil, nil // a run stays pending until its role is approved
 	}
@@ -194,40 +193,6 @@ func (r *run) needsSpareSignature(row *state.Execution) bool {
 	return byCurrentVoters <= trust.K && len(trust.Voters) > trust.K
 }
 
-// run is one derivation. Its methods read the state and modify e, which becomes the next record.
-type run struct {
-	state.View
-	in Input
-	e  fleet.Execution
-
-	window *fleet.Window   // nil if the window was deleted
-	owner  *fleet.Operator // nil if the owner was removed
-	broken error           // why no further task can start
-
-	association *fleet.Association   // in an association's rollout, the association that window was built from
-	onSchedule  bool                 // the rollout is a scheduled run, not that of a change
-	uses        []fleet.ExecutionUse // definitions read by the last call to bind
-	pins        []fleet.ExecutionUse // if not nil, bind reads only these
-	held        []fleet.ExecutionUse // the earlier values that a rotation keeps; see rotation.go
-
-	book   *runbook.Runbook         // nil unless this is a run of a runbook that still exists
-	source *fleet.DefinitionVersion // the stored version of book
-	sample bool                     // this run is a placeholder for a step's future child runs
-
-	// When validating a request, these replace the stored signal and its signer.
-	signal  *entry.SignalV1
-	starter *fleet.Operator
-
-	unapproved *fleet.Operator // the requester's permissions without the requested role
-
-	command *entry.DerivedCommand // command sent by a newly added step
-	offline []uint32              // indexes of the targets of command that the leader reports offline
-	effect  *entry.DerivedEffect  // the label change, lease or parameter that the record carries
-	retry   error                 // why nothing can be derived yet
-
-	coveredBy string // see TriggerDue
-}
-
 // bindVersion binds an execution to the newest version of its window or association.
 func (r *run) bindVersion(version *fleet.DefinitionVersion) {
 	r.e.Version = version.N
@@ -247,7 +212,7 @@ func earlierRunsSuffix(runs int) string {
 }
 
 // endAsMissed ends the execution as missed. runs is how many scheduled runs its record covers.
-func (r *run) endAsMissed(runs int) {
+func (r *taskRun) endAsMissed(runs int) {
 	obstacle := cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
 	reason := "it could not start in time" + earlierRunsSuffix(runs) + ": " + obstacle
 	if r.PredatesRestore(r.e.Due) {
@@ -258,7 +223,7 @@ func (r *run) endAsMissed(runs int) {
 }
 
 // begin starts an execution, unless something prevents it.
-func (r *run) begin() {
+func (r *taskRun) begin() {
 	if r.broken != nil {
 		r.setFinalStatus(fleet.ExecutionFailed, r.broken.Error())
 		return
@@ -297,7 +262,7 @@ func (r *run) freezeReason() string {
 }
 
 // skipForFreeze ends an execution that a change freeze covers.
-func (r *run) skipForFreeze() {
+func (r *windowRun) skipForFreeze() {
 	r.setFinalStatus(fleet.ExecutionSkipped, r.freezeReason())
 	r.e.ReasonCode = r.storedCode(fleet.RunFrozen)
 }

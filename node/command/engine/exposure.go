@@ -52,7 +52,7 @@ func (o *outlook) expose(r *run, b *bound, reach Reach, followsDocuments bool) {
 }
 
 // exposeStep adds a step. Its command and reach are nil if they depend on the run.
-func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reach, scope runbook.Scope) {
+func (o *outlook) exposeStep(r *runbookRun, s *runbook.Step, command *bound, reach Reach, scope runbook.Scope) {
 	if !o.exposing || !s.SendsCommand() {
 		return
 	}
@@ -65,7 +65,7 @@ func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reac
 		reach = r.ownersHosts()
 	}
 	if command != nil {
-		o.expose(r, command, reach, r.book.FollowDocuments)
+		o.expose(r.run, command, reach, r.book.FollowDocuments)
 		return
 	}
 

@@ -13,13 +13,13 @@ import (
 )
 
 // obeysFreezes reports whether a freeze would skip the rollout that is about to start.
-func (r *run) obeysFreezes() bool {
+func (r *associationRun) obeysFreezes() bool {
 	return association.ObeysFreezes(r.association) || (r.association.SkipDuringFreeze && r.onSchedule)
 }
 
 // freezesOfJob returns the periods that hosts must obey for an active revision. Voters must agree on
 // them without a clock, so it drops only those that had ended by the association's last rollout.
-func (r *run) freezesOfJob(a *Active) (periods association.Freezes, _ error) {
+func (r *associationRun) freezesOfJob(a *Active) (periods association.Freezes, _ error) {
 	if !a.Association.SkipDuringFreeze {
 		return nil, nil
 	}

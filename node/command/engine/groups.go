@@ -14,7 +14,7 @@ import (
 
 // addGroup replaces the Group of hosts with the IDs and labels of the saved target. As in
 // InstanceIds, wildcards are rejected: a host could otherwise add itself by its choice of name.
-func (r *run) addGroup(hosts *runbook.Hosts) (err error) {
+func (r *runbookRun) addGroup(hosts *runbook.Hosts) (err error) {
 	hidden := fleet.Errorf(fleet.NotFound, "saved target %s does not exist, or is outside the roles of %s",
 		hosts.Group, r.owner.Name)
 	saved := r.SavedTarget(hosts.Group)
@@ -49,7 +49,7 @@ func (r *run) addGroup(hosts *runbook.Hosts) (err error) {
 }
 
 // expandNodeSet returns the IDs of the hosts that a node set names, or nil if set is blank.
-func (r *run) expandNodeSet(set string) ([]string, error) {
+func (r *runbookRun) expandNodeSet(set string) ([]string, error) {
 	var unknown error // for the first name that is not a host
 	resolve := func(name string) string {
 		n, err := r.hostNamed(name)

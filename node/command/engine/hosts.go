@@ -105,7 +105,7 @@ func (r *run) selectHosts(targets []fleet.WindowTarget, need policy.Request) []*
 }
 
 // untargetedHosts returns the hosts of a task that none of its commands has targeted yet, sorted by ID.
-func (r *run) untargetedHosts(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
+func (r *taskRun) untargetedHosts(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
 	if task.Runbook != "" && task.TargetParameter == "" {
 		return nil
 	}
@@ -138,7 +138,7 @@ func (r *run) checkCount(hosts []*fleet.Node) error {
 
 // withholdVoters removes the online voters from a patch installation while another voter is
 // offline. They would never be allowed to start, and later tasks would wait until the cutoff.
-func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, hosts []*fleet.Node, installs bool) []*fleet.Node {
+func (r *taskRun) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, hosts []*fleet.Node, installs bool) []*fleet.Node {
 	trust := r.Trust()
 	isOnlineVoter := func(n *fleet.Node) bool { return trust.HasVoter(n.ID) && !r.in.Offline(n.ID) }
 	waitsForOfflineHosts := window.Delivery(task) > 0 // then the voter may still return in time
@@ -160,7 +160,7 @@ func (r *run) withholdVoters(task *fleet.WindowTask, step *fleet.ExecutionStep, 
 // canaries returns the hosts that run first, sorted by ID, or nil if the task has none. The
 // leader reports which hosts are offline and must not be able to make itself the canary, so a
 // voter is a canary only if it is named, if the task has no other hosts, or as in fallbackCanaries.
-func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
+func (r *taskRun) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs bool) ([]*fleet.Node, error) {
 	if task.CanaryHosts != nil {
 		return r.namedCanaries(task, hosts)
 	}
@@ -190,7 +190,7 @@ func (r *run) canaries(task *fleet.WindowTask, hosts []*fleet.Node, installs boo
 }
 
 // namedCanaries returns all online hosts that the task names as its canaries.
-func (r *run) namedCanaries(task *fleet.WindowTask, hosts []*fleet.Node) ([]*fleet.Node, error) {
+func (r *taskRun) namedCanaries(task *fleet.WindowTask, hosts []*fleet.Node) ([]*fleet.Node, error) {
 	isNamed := matcher(r.View, task.CanaryHosts)
 	var named []*fleet.Node
 	for _, n := range hosts {
@@ -230,7 +230,7 @@ func requireCanaries(chosen []*fleet.Node) ([]*fleet.Node, error) {
 // fallbackCanaries returns the voters that are an association's canaries while all of its other hosts are
 // offline, or nil if too few are online. Only the leader vouches for that situation, and it could
 // fake its own success. There are therefore two, so that one of them is honest.
-func (r *run) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
+func (r *taskRun) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
 	if r.association == nil || r.Features() < entry.Level7 {
 		return nil
 	}
@@ -251,7 +251,7 @@ func (r *run) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
 }
 
 // areStandIns reports whether the canaries of a task with these hosts come from fallbackCanaries.
-func (r *run) areStandIns(task *fleet.WindowTask, canaries, hosts []*fleet.Node) bool {
+func (r *taskRun) areStandIns(task *fleet.WindowTask, canaries, hosts []*fleet.Node) bool {
 	hasOtherHosts := slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !r.storesLog(n) })
 	return task.CanaryHosts == nil && hasOtherHosts && r.storesLog(canaries[0])
 }

@@ -15,7 +15,7 @@ import (
 const maxCanarySteps = 5
 
 // nextCanaries returns the canaries for the next step of a task, or nil if the other hosts follow.
-func (r *run) nextCanaries(task *fleet.WindowTask, remaining []*fleet.Node, installs bool) ([]*fleet.Node, error) {
+func (r *taskRun) nextCanaries(task *fleet.WindowTask, remaining []*fleet.Node, installs bool) ([]*fleet.Node, error) {
 	last := r.lastStep(task.Name)
 	if last == nil {
 		return r.canaries(task, remaining, installs)
@@ -38,7 +38,7 @@ func (r *run) nextCanaries(task *fleet.WindowTask, remaining []*fleet.Node, inst
 }
 
 // canarySteps returns the steps of a task that went to its canaries.
-func (r *run) canarySteps(task string) (steps []fleet.ExecutionStep) {
+func (r *taskRun) canarySteps(task string) (steps []fleet.ExecutionStep) {
 	for _, step := range r.e.Steps {
 		if step.Task == task && step.Canaries {
 			steps = append(steps, step)
@@ -49,7 +49,7 @@ func (r *run) canarySteps(task string) (steps []fleet.ExecutionStep) {
 
 // wasSkippedEverywhere reports whether all hosts of a successful step were idle. The step has
 // verified their signatures, which cover the reason.
-func (r *run) wasSkippedEverywhere(step *fleet.ExecutionStep) bool {
+func (r *taskRun) wasSkippedEverywhere(step *fleet.ExecutionStep) bool {
 	for row := range r.EachInvocation(step.Command) {
 		if !row.Has(fleet.NoStepRan) {
 			return false
@@ -59,7 +59,7 @@ func (r *run) wasSkippedEverywhere(step *fleet.ExecutionStep) bool {
 }
 
 // hostsOfUntriedSystems returns the hosts whose system may differ from those of the earlier canaries.
-func (r *run) hostsOfUntriedSystems(hosts []*fleet.Node, earlier []fleet.ExecutionStep) []*fleet.Node {
+func (r *taskRun) hostsOfUntriedSystems(hosts []*fleet.Node, earlier []fleet.ExecutionStep) []*fleet.Node {
 	tried := map[string]bool{}
 	for _, step := range earlier {
 		if c := r.Command(step.Command); c != nil {

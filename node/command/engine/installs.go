@@ -101,7 +101,7 @@ func (r *run) checkInstalls() error {
 }
 
 // startObstacle returns the status and reason of a rollout that must not start, or "".
-func (r *run) startObstacle() (fleet.ExecutionStatus, string) {
+func (r *associationRun) startObstacle() (fleet.ExecutionStatus, string) {
 	switch {
 	case r.obeysFreezes() && r.freezeReason() != "":
 		return fleet.ExecutionSkipped, r.freezeReason()

@@ -22,7 +22,7 @@ import (
 )
 
 // startLock records in step which lock s asks for. The run then waits for it; see pollLock.
-func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
+func (r *runbookRun) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 	name, err := s.LockName(r.scope)
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 }
 
 // hostsToLock returns the sorted IDs of the hosts that s locks, or nil if it has no targets.
-func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
+func (r *runbookRun) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 	target, err := r.targetOf(s, r.scope)
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 
 // pollLock checks on step i, which waits for a lock. It ends the step if the lock is free, or if the
 // step may not wait any longer. It returns the result of LockObstacle, even if the step has ended.
-func (r *run) pollLock(i int, s *runbook.Step) error {
+func (r *runbookRun) pollLock(i int, s *runbook.Step) error {
 	obstacle := LockObstacle(r.View, &r.e, r.owner)
 	switch {
 	case r.missedWindow():
@@ -83,7 +83,7 @@ func (r *run) pollLock(i int, s *runbook.Step) error {
 // missedWindow reports whether it is too late for a run that a maintenance window started. Once a
 // window has reached its cutoff, or was stopped or removed, it starts no further work on hosts. Work
 // that has begun may continue, whether in this run or in a runbook that called it.
-func (r *run) missedWindow() bool {
+func (r *runbookRun) missedWindow() bool {
 	// Walk from this run up through its callers, to the window if there is one.
 	for e := range r.Lineage(&r.e) {
 		if e.Type == fleet.WindowType {

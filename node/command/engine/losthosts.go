@@ -53,13 +53,13 @@ func anyMatcher(v state.View, targets []fleet.WindowTarget) func(*fleet.Node) bo
 }
 
 // tasksWithHosts returns the tasks that have targets of their own, in the order in which they run.
-func (r *run) tasksWithHosts() []fleet.WindowTask {
+func (r *taskRun) tasksWithHosts() []fleet.WindowTask {
 	runsOnce := func(t fleet.WindowTask) bool { return t.Runbook != "" && t.TargetParameter == "" }
 	return slices.DeleteFunc(r.tasks(), runsOnce)
 }
 
 // rejoinedHostsOfRun is rejoinedHosts for all tasks.
-func (r *run) rejoinedHostsOfRun() (ids []fleet.NodeID) {
+func (r *taskRun) rejoinedHostsOfRun() (ids []fleet.NodeID) {
 	for _, task := range r.tasksWithHosts() {
 		for _, n := range rejoinedHosts(r.View, window.TargetsOf(r.window, &task)) {
 			ids = append(ids, n.ID)
@@ -71,7 +71,7 @@ func (r *run) rejoinedHostsOfRun() (ids []fleet.NodeID) {
 
 // hostsLostBetweenTasks returns the hosts that got a task, but not the next one with the same targets,
 // because they were removed or relabeled. One task may drain a host that the next returns to service.
-func (r *run) hostsLostBetweenTasks() (lost []fleet.NodeID) {
+func (r *taskRun) hostsLostBetweenTasks() (lost []fleet.NodeID) {
 	tasks := r.tasksWithHosts()
 	for i, task := range tasks {
 		targets := window.TargetsOf(r.window, &task)
@@ -96,7 +96,7 @@ func (r *run) hostsLostBetweenTasks() (lost []fleet.NodeID) {
 }
 
 // hostsSent returns the hosts for which a task has sent a command or started a child run.
-func (r *run) hostsSent(task string) map[fleet.NodeID]bool {
+func (r *taskRun) hostsSent(task string) map[fleet.NodeID]bool {
 	sent := map[fleet.NodeID]bool{}
 	for i, step := range r.e.Steps {
 		if step.Task == task {
@@ -118,4 +118,12 @@ func (r *run) hostsOfStep(i int) map[fleet.NodeID]bool {
 		sent[fleet.NodeID(child.Run.Target)] = true
 	}
 	return sent
+}
+
+// markLostBetweenTasks is the part of reportShortfalls that is specific to windows.
+func (r *taskRun) markLostBetweenTasks(hosts outcomes) (notes []string) {
+	return []string{
+		hosts.mark(r.hostsLostBetweenTasks(), notStarted, "%s left the targets between two tasks"),
+		hosts.mark(r.rejoinedHostsOfRun(), notStarted, "%s joined again after the window was stored"),
+	}
 }

@@ -15,7 +15,7 @@ import (
 
 // hostsLostBetweenSteps returns the hosts that got a step, but not the next one with the same targets.
 // If the runbook changes labels in between, only the hosts that were removed count.
-func (r *run) hostsLostBetweenSteps() (lost []fleet.NodeID) {
+func (r *runbookRun) hostsLostBetweenSteps() (lost []fleet.NodeID) {
 	if r.book == nil {
 		return nil
 	}
@@ -53,7 +53,7 @@ var errMayChange = errors.New("its value can change during the run")
 
 // fixedTargets encodes the targets of a step, for comparison. fixed is false if they depend on more
 // than the run's parameters, or if they name hosts: a step fails by itself if one of those is gone.
-func (r *run) fixedTargets(s *runbook.Step) (targets string, fixed bool) {
+func (r *runbookRun) fixedTargets(s *runbook.Step) (targets string, fixed bool) {
 	if s == nil || (s.Action != runbook.ActionCommand && s.Action != runbook.ActionRunbook) {
 		return "", false
 	}
@@ -74,7 +74,7 @@ func (r *run) fixedTargets(s *runbook.Step) (targets string, fixed bool) {
 }
 
 // changesLabels reports whether a step in e.Steps[from:to], or one of its child runs, sets or removes labels.
-func (r *run) changesLabels(e *fleet.Execution, from, to int) bool {
+func (r *runbookRun) changesLabels(e *fleet.Execution, from, to int) bool {
 	for i := from; i < to; i++ {
 		if r.isLabelStep(e, &e.Steps[i]) {
 			return true
@@ -90,7 +90,7 @@ func (r *run) changesLabels(e *fleet.Execution, from, to int) bool {
 
 // isLabelStep reports whether a step of e may have changed labels. That includes an API call whose name
 // is no longer known.
-func (r *run) isLabelStep(e *fleet.Execution, step *fleet.ExecutionStep) bool {
+func (r *runbookRun) isLabelStep(e *fleet.Execution, step *fleet.ExecutionStep) bool {
 	if step.FullAction() != runbook.ActionAPI {
 		return step.FullAction() == runbook.ActionTags
 	}
@@ -105,4 +105,9 @@ func (r *run) isLabelStep(e *fleet.Execution, step *fleet.ExecutionStep) bool {
 	}
 	api, _ := book.Step(step.Task).Inputs["Api"].(string)
 	return api == "" || api == runbook.AddTags || api == runbook.RemoveTags || strings.Contains(api, "{{")
+}
+
+// markLostBetweenSteps is the part of reportShortfalls that is specific to runbooks.
+func (r *runbookRun) markLostBetweenSteps(hosts outcomes) (notes []string) {
+	return []string{hosts.mark(r.hostsLostBetweenSteps(), notStarted, "%s left the targets between two steps")}
 }

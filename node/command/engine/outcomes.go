@@ -71,7 +71,7 @@ func doubtfulKey(step int, target uint32) uint32 {
 // addSettledOutcomes is like addVerifiedOutcomes, but avoids repeating its work when the execution ends.
 // That function computed the step's counts, so if they include every success, all signatures were valid.
 // For a large window, verifying them again would take longer than the leader waits for this voter.
-func (r *run) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
+func (r *taskRun) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	allCounted := step.Counts.Succeeded == c.Count(fleet.Success)
 	verified := !c.Open() && (allCounted || endedWithoutFailure(step)) // the counts omit hosts that skipped every step

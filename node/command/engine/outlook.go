@@ -160,7 +160,7 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Input) {
 	d := o.of
 	content := v.DefinedContent(version.Content)
-	r := &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}
+	r := &taskRun{run: &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}}
 
 	// Parse errors are ignored below, because o.problem already has them.
 	switch d.Type {
@@ -172,13 +172,12 @@ func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Inp
 		}
 	case fleet.AssociationType:
 		o.problem = AssociationProblem(v, version, in.Stamp)
-		r.association, _ = association.Parse(content)
-		if r.association != nil {
-			r.window = association.Rollout(r.association)
+		if a, _ := association.Parse(content); a != nil {
+			r.asAssociation().setAssociation(a)
 		}
 	default: // a runbook, which no task or step starts here
 		o.problem = RunbookProblem(v, d.Name, version, in.Stamp)
-		o.addRunbook(r, d.Name, version, runbookCaller{})
+		o.addRunbook(r.run, d.Name, version, runbookCaller{})
 	}
 
 	for _, task := range r.tasks() {
@@ -191,7 +190,7 @@ func authorOf(v state.View, version *fleet.DefinitionVersion) fleet.OperatorName
 }
 
 // addTask adds a task of a window or association.
-func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
+func (o *outlook) addTask(r *taskRun, task *fleet.WindowTask) {
 	part := Part{Name: "task " + task.Name}
 	need := partialPermission(task)
 
@@ -205,9 +204,9 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		// and for Exposures. If it cannot be built, examine has already recorded a problem.
 		if b, err := r.bind(task, commandbuild.SamplePseudoParameters(task.Name)); err == nil {
 			need = b.need
-			part.describeCommand(r, b)
+			part.describeCommand(r.run, b)
 			reach := r.reach(o.of, window.TargetsOf(r.window, task), need)
-			o.expose(r, b, reach, task.FollowDocuments)
+			o.expose(r.run, b, reach, task.FollowDocuments)
 		}
 	}
 
@@ -221,8 +220,8 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 }
 
 // addRunbookTask adds the runbook that a task starts, and returns the secrets that the task's hosts need.
-func (o *outlook) addRunbookTask(r *run, task *fleet.WindowTask, partName string) (secrets []string) {
-	o.exposeRunbook(r, task.Runbook, task.FollowDocuments)
+func (o *outlook) addRunbookTask(r *taskRun, task *fleet.WindowTask, partName string) (secrets []string) {
+	o.exposeRunbook(r.run, task.Runbook, task.FollowDocuments)
 	if task.TargetParameter != "" {
 		o.taskHosts = r.reach(o.of, window.TargetsOf(r.window, task), partialPermission(task))
 		defer func() { o.taskHosts = nil }()
@@ -238,7 +237,7 @@ func (o *outlook) addRunbookTask(r *run, task *fleet.WindowTask, partName string
 	}
 
 	start := &runbook.Child{Parameters: runbook.Given(task.Parameters, fleet.FromPerson), TargetParameter: task.TargetParameter}
-	return o.addRunbook(r, name, version, runbookCaller{inputs: start, nameSuffix: " of " + partName})
+	return o.addRunbook(r.run, name, version, runbookCaller{inputs: start, nameSuffix: " of " + partName})
 }
 
 // ApproversProblem returns an error if fewer approvers exist than a request requires. The

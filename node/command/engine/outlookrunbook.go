@@ -49,24 +49,18 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 	o.callers = append(o.callers, version)
 	defer func() { o.callers = o.callers[:len(o.callers)-1] }()
 
-	r := &run{
-		View:   parent.View,
-		in:     parent.in,
-		owner:  parent.owner,
-		book:   book,
-		source: version,
-		e:      fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}},
-	}
+	e := fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}
+	r := newRunbookRun(&run{View: parent.View, in: parent.in, owner: parent.owner, e: e}).withBook(book, version)
 	for _, s := range book.Steps {
 		if s.Unreachable {
 			continue
 		}
 		step := &stepOutlook{
-			outlook: o,
-			run:     r,
-			step:    s,
-			inputs:  expectedInputs{book: book, start: caller.inputs, inWindow: o.of.Type == fleet.WindowType},
-			part:    Part{Name: "step " + s.Name + caller.nameSuffix},
+			outlook:    o,
+			derivation: r,
+			step:       s,
+			inputs:     expectedInputs{book: book, start: caller.inputs, inWindow: o.of.Type == fleet.WindowType},
+			part:       Part{Name: "step " + s.Name + caller.nameSuffix},
 		}
 		step.examine()
 		secrets = append(secrets, step.callerSecrets...)
@@ -76,10 +70,10 @@ func (o *outlook) addRunbook(parent *run, name string, version *fleet.Definition
 
 // stepOutlook examines one step of a runbook for an outlook.
 type stepOutlook struct {
-	outlook *outlook
-	run     *run
-	step    *runbook.Step
-	inputs  expectedInputs
+	outlook    *outlook
+	derivation *runbookRun
+	step       *runbook.Step
+	inputs     expectedInputs
 
 	// examine fills in these fields.
 	part          Part
@@ -90,7 +84,7 @@ type stepOutlook struct {
 func (s *stepOutlook) examine() {
 	// An approval step has no hosts, but needs enough approvers.
 	if approvers := s.step.Approvers(s.inputs.untrackedScope); approvers != nil {
-		s.noteProblem(ApproversProblem(s.run.View, approvers, s.outlook.author, s.run.in.Stamp))
+		s.noteProblem(ApproversProblem(s.derivation.View, approvers, s.outlook.author, s.derivation.in.Stamp))
 		return
 	}
 
@@ -101,7 +95,7 @@ func (s *stepOutlook) examine() {
 		command = s.bindCommand()
 		if command != nil {
 			need = command.need
-			s.part.describeCommand(s.run, command)
+			s.part.describeCommand(s.derivation.run, command)
 		}
 	case s.step.Action == runbook.ActionRunbook:
 		s.part.Secrets = s.addChildRunbook()
@@ -113,18 +107,18 @@ func (s *stepOutlook) examine() {
 	}
 
 	s.addPartIfHostsKnown(need)
-	s.outlook.exposeStep(s.run, s.step, command, s.part.Reach, s.inputs.scope)
+	s.outlook.exposeStep(s.derivation, s.step, command, s.part.Reach, s.inputs.scope)
 }
 
 // addPartIfHostsKnown sets the hosts of s.part and adds it to the outlook, unless they depend on the
 // run. need is the permission that the step requires on them.
 func (s *stepOutlook) addPartIfHostsKnown(need policy.Request) {
-	target, err := s.run.targetOf(s.step, s.hostScope)
+	target, err := s.derivation.targetOf(s.step, s.hostScope)
 	s.noteProblem(err)
 	if err != nil || target == nil {
 		return
 	}
-	s.part.Reach = s.run.reach(s.outlook.of, []fleet.WindowTarget{*target}, need)
+	s.part.Reach = s.derivation.reach(s.outlook.of, []fleet.WindowTarget{*target}, need)
 	s.outlook.parts = append(s.outlook.parts, s.part)
 }
 
@@ -141,16 +135,16 @@ func (s *stepOutlook) hostScope(name string) (runbook.Value, error) {
 // depends on the values read since the last call, so call it after each evaluation, even with nil.
 func (s *stepOutlook) noteProblem(err error) {
 	if err != nil && s.outlook.problem == nil && s.inputs.isCertainError(err) {
-		s.outlook.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.step.Name, s.run.e.Name, err)}
+		s.outlook.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.step.Name, s.derivation.e.Name, err)}
 	}
 	s.inputs.reset()
 }
 
 // bindCommand returns the step's command, or nil if it cannot be bound before the run.
 func (s *stepOutlook) bindCommand() *bound {
-	s.noteProblem(policy.Of(s.run.owner).Check(anyCommand))
+	s.noteProblem(policy.Of(s.derivation.owner).Check(anyCommand))
 
-	_, command, err := s.run.bindStep(s.step, s.inputs.scope)
+	_, command, err := s.derivation.bindStep(s.step, s.inputs.scope)
 	s.noteProblem(err)
 	if err != nil {
 		return nil
@@ -167,9 +161,9 @@ func (s *stepOutlook) checkGrantedLabels() {
 		return // they depend on the run
 	}
 
-	req, _, err := s.run.labelChange(map[string]any{"Tags": tags, "ResourceIds": []string{}})
+	req, _, err := s.derivation.labelChange(map[string]any{"Tags": tags, "ResourceIds": []string{}})
 	if err == nil {
-		s.noteProblem(s.run.checkGrantedLabels(req.Tags))
+		s.noteProblem(s.derivation.checkGrantedLabels(req.Tags))
 	}
 }
 
@@ -180,14 +174,14 @@ func (s *stepOutlook) addChildRunbook() (secrets []string) {
 	if err != nil {
 		return nil
 	}
-	s.outlook.exposeRunbook(s.run, child.Runbook, s.run.book.FollowDocuments)
+	s.outlook.exposeRunbook(s.derivation.run, child.Runbook, s.derivation.book.FollowDocuments)
 
-	name, version, err := s.run.childRunbook(child.Runbook)
+	name, version, err := s.derivation.childRunbook(child.Runbook)
 	s.noteProblem(err)
 	if err != nil {
 		return nil
 	}
-	return s.outlook.addRunbook(s.run, name, version, runbookCaller{inputs: child, nameSuffix: " of " + s.part.Name})
+	return s.outlook.addRunbook(s.derivation.run, name, version, runbookCaller{inputs: child, nameSuffix: " of " + s.part.Name})
 }
 
 // expectedInputs evaluates the inputs of a step before the run, and tracks what they refer to.

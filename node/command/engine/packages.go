@@ -20,7 +20,7 @@ import (
 
 // usePackages adds the packages that a rollout installs to r.uses. A fixed version has its number as
 // the selector, and the default version has none.
-func (r *run) usePackages(b *bound) {
+func (r *associationRun) usePackages(b *bound) {
 	if r.Features() < entry.Level7 {
 		return
 	}

@@ -37,7 +37,7 @@ var ErrPostponed = errors.New("waiting for the reference hosts")
 // needsLeaderRelease reports whether a step's hosts wait, at most until the cutoff, for the leader to
 // release them. They do if the step installs patches or one of its hosts has an installation
 // pending.
-func (r *run) needsLeaderRelease(b *bound, hosts []*fleet.Node) bool {
+func (r *taskRun) needsLeaderRelease(b *bound, hosts []*fleet.Node) bool {
 	return r.Features() >= entry.Level6 && (b.installs || BeingPatched(r.View, hosts))
 }
 
@@ -154,7 +154,7 @@ func (r *run) likeVersions(task string, references []*fleet.Node) ([]string, err
 }
 
 // checkRunnable rejects a window task that is certain to fail when it runs.
-func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
+func (r *taskRun) checkRunnable(task *fleet.WindowTask, b *bound) error {
 	hosts := r.untargetedHosts(task, b.need)
 	if task.CanaryHosts != nil && len(hosts) > 0 {
 		isCanary := matcher(r.View, task.CanaryHosts)

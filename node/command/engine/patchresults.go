@@ -22,7 +22,7 @@ import (
 
 // noteIncompletePatching updates the last step of a patch installation with any work that its successful
 // hosts left incomplete.
-func (r *run) noteIncompletePatching(last *fleet.ExecutionStep) {
+func (r *taskRun) noteIncompletePatching(last *fleet.ExecutionStep) {
 	stepsFollow := last.Canaries || last.More // the task still has other hosts
 	if r.Features() < entry.Level6 || !last.Installs || stepsFollow {
 		return
@@ -60,7 +60,7 @@ type patchGaps struct {
 	risks      int      // hosts that were patched while another cluster member was down
 }
 
-func (r *run) patchGapsOf(task string) (gaps patchGaps) {
+func (r *taskRun) patchGapsOf(task string) (gaps patchGaps) {
 	var unmatchedByHost [][]string
 	for _, step := range r.e.Steps {
 		if step.Task != task {
@@ -103,7 +103,7 @@ func commonPatterns(lists [][]string) (common []string) {
 }
 
 // remarkOf returns the remark of a host's successful installation, in a way that all voters support.
-func (r *run) remarkOf(row *fleet.Invocation) fleet.PatchRemark {
+func (r *taskRun) remarkOf(row *fleet.Invocation) fleet.PatchRemark {
 	if r.Features() < entry.Level7 {
 		return fleet.ParseLevel6PatchRemark(row.Reason)
 	}
@@ -132,7 +132,7 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 		return nil, nil
 	}
 
-	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
+	r := newAnyRun(&run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}})
 	r.load()
 	tasks = slices.DeleteFunc(r.tasks(), r.installsNoPatches)
 	return tasks, func(task *fleet.WindowTask) []*fleet.Node { return r.unsentHosts(e, task) }
@@ -140,7 +140,7 @@ func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, u
 
 // installsNoPatches reports whether a task is neither defined as a patch installation, nor was
 // recorded as one when it ran.
-func (r *run) installsNoPatches(task fleet.WindowTask) bool {
+func (r *taskRun) installsNoPatches(task fleet.WindowTask) bool {
 	last := r.lastStep(task.Name)
 	declared := task.Patch == fleet.PatchInstall || r.isAssociationInstall()
 	recorded := last != nil && last.Installs
@@ -148,7 +148,7 @@ func (r *run) installsNoPatches(task fleet.WindowTask) bool {
 }
 
 // unsentHosts returns the hosts of a task that were not sent a command. e is the stored record of r.
-func (r *run) unsentHosts(e *state.Execution, task *fleet.WindowTask) []*fleet.Node {
+func (r *taskRun) unsentHosts(e *state.Execution, task *fleet.WindowTask) []*fleet.Node {
 	last := r.lastStep(task.Name)
 	sentToAll := last != nil && last.Command != "" && !leavesHosts(last)
 	if sentToAll {

@@ -19,7 +19,7 @@ func ScansPatches(task *fleet.WindowTask) bool {
 // ScanCommands returns the commands of a window run's scan tasks, and the hosts of those tasks that
 // were not sent one, according to the current labels.
 func ScanCommands(v state.View, e *state.Execution) (commands []*fleet.Command, unsent []*fleet.Node) {
-	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
+	r := newAnyRun(&run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}})
 	r.load()
 
 	for _, task := range r.tasks() {

@@ -44,7 +44,36 @@ type plan struct {
 }
 
 // plan returns the subject of the approval that a step waits for.
-func (r *run) plan(step int) *plan {
+func (r *anyRun) plan(step int) *plan {
+	if r.e.Type == fleet.RunbookType {
+		return r.runbookPlan(step)
+	}
+
+	p := r.newPlan(step)
+	if r.e.Type == fleet.AccessType {
+		p.Lease, p.err = ParseAccessRequest(r.startSignal())
+		p.EndsWithLogin = r.IsPerson(p.Requester)
+	}
+	for _, task := range r.tasks() { // an access request has none
+		r.planTask(p, &task)
+	}
+	r.encodePlan(p)
+	return p
+}
+
+func (r *runbookRun) runbookPlan(step int) *plan {
+	p := r.newPlan(step)
+	keepEveryName := func(name string) (string, bool) { return name, true }
+	p.Values = FormatRunValues(r.e.Run, keepEveryName)
+	p.addDefinition(r.run, fleet.RunbookType, r.e.Name, r.source)
+	const noPrefix = "" // only the steps of child runs have one
+	r.planRunbook(p, noPrefix)
+	r.encodePlan(p)
+	return p
+}
+
+// newPlan returns a subject that does not yet say what would run.
+func (r *run) newPlan(step int) *plan {
 	p := &plan{Subject: fleet.Subject{
 		Execution: r.e.ID,
 		Step:      step,
@@ -57,29 +86,11 @@ func (r *run) plan(step int) *plan {
 	if role := r.e.Role; role != "" {
 		p.Role = new(r.HeldRole(role, state.Present))
 	}
-
-	switch r.e.Type {
-	case fleet.AccessType:
-		p.Lease, p.err = ParseAccessRequest(r.startSignal())
-		p.EndsWithLogin = r.IsPerson(p.Requester)
-	case fleet.RunbookType:
-		keepEveryName := func(name string) (string, bool) { return name, true }
-		p.Values = FormatRunValues(r.e.Run, keepEveryName)
-		p.addDefinition(r, fleet.RunbookType, r.e.Name, r.source)
-		const noPrefix = "" // only the steps of child runs have one
-		r.planRunbook(p, noPrefix)
-	default:
-		for _, task := range r.tasks() {
-			r.planTask(p, &task)
-		}
-	}
-
-	r.encodePlan(p)
 	return p
 }
 
 // planTask adds a task of a rollout. If its command cannot be built, it is listed with that error.
-func (r *run) planTask(p *plan, task *fleet.WindowTask) {
+func (r *taskRun) planTask(p *plan, task *fleet.WindowTask) {
 	command, bindErr := r.bind(task, nil)
 	r.planCommand(p, task.Name, task, window.TargetsOf(r.window, task), bindErr)
 	r.planRate(p.lastCommand(), task, command)
@@ -191,7 +202,7 @@ func plannedDocument(task *fleet.WindowTask) (name string, parameters map[string
 }
 
 // planRate adds the rate control and the canaries of a rollout's task. b is nil if it is not bound.
-func (r *run) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound) {
+func (r *taskRun) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound) {
 	c.MaxConcurrency, c.MaxErrors = task.MaxConcurrency, task.MaxErrors
 	if b != nil && b.req != nil {
 		const forCanaries = false

@@ -24,7 +24,7 @@ import (
 
 // planRunbook adds the commands and definitions of a run and its children. prefix is empty for the
 // top-level run, and "deploy/" for a child that its step deploy starts.
-func (r *run) planRunbook(p *plan, prefix string) {
+func (r *runbookRun) planRunbook(p *plan, prefix string) {
 	reachable := r.reachableSteps()
 	scope := r.fixedScope(reachable)
 	for _, s := range reachable {
@@ -42,7 +42,7 @@ func (r *run) planRunbook(p *plan, prefix string) {
 }
 
 // planStep adds a step that sends a command or starts child runs.
-func (r *run) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Scope) {
+func (r *runbookRun) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Scope) {
 	r.planReference(p, s.Reference(scope)) // even if other inputs are not known yet
 
 	var targets []fleet.WindowTarget
@@ -50,7 +50,7 @@ func (r *run) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Sc
 	if target != nil {
 		targets = []fleet.WindowTarget{*target}
 	}
-	p.addUses(r) // now, because binding resets r.uses
+	p.addUses(r.run) // now, because binding resets r.uses
 
 	if s.Action == runbook.ActionRunbook {
 		r.planChild(p, prefix, s, scope, targets, targetErr)
@@ -71,7 +71,7 @@ func (r *run) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Sc
 
 // planReference adds a document or runbook to the plan. For a runbook, it also adds the documents
 // and runbooks that its steps use when all parameters have their default values.
-func (r *run) planReference(p *plan, ref runbook.Reference) {
+func (r *runbookRun) planReference(p *plan, ref runbook.Reference) {
 	if ref.Name == "" || len(p.uses) > maxPlanned {
 		return
 	}
@@ -88,30 +88,25 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 		return
 	}
 	name, _ := fleet.CutSelector(ref.Name)
-	child := &run{
-		View:   r.View,
-		owner:  r.owner,
-		book:   book,
-		source: version,
-		e:      fleet.Execution{Name: name, Run: r.e.Run, Approved: r.e.Approved},
-	}
+	e := fleet.Execution{Name: name, Run: r.e.Run, Approved: r.e.Approved}
+	child := newRunbookRun(&run{View: r.View, owner: r.owner, e: e}).withBook(book, version)
 	for _, nested := range book.References() {
 		child.planReference(p, nested)
 	}
 }
 
 // addReferenceToPlan resolves ref, and adds its version to the plan. added is false if the plan did not grow.
-func (r *run) addReferenceToPlan(p *plan, ref runbook.Reference) (version *fleet.DefinitionVersion, added bool, err error) {
-	p.addUses(r) // so that earlier reads are not counted below
+func (r *runbookRun) addReferenceToPlan(p *plan, ref runbook.Reference) (version *fleet.DefinitionVersion, added bool, err error) {
+	p.addUses(r.run) // so that earlier reads are not counted below
 	usesBefore := len(p.uses)
 
 	version, err = r.resolveReference(ref)
-	p.addUses(r)
+	p.addUses(r.run)
 	return version, len(p.uses) > usesBefore, err
 }
 
 // planLabels adds a step that changes labels, because those can grant access.
-func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
+func (r *runbookRun) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
 	api, request, inputErr := s.Call(scope)
 	if inputErr != nil { // the inputs may not be known yet, but a literal Api still identifies a label change
 		api, _ = s.Inputs["Api"].(string)
@@ -135,7 +130,7 @@ func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Sc
 }
 
 // resolveReference resolves a document or runbook that a step names. It returns nil for a built-in one.
-func (r *run) resolveReference(ref runbook.Reference) (*fleet.DefinitionVersion, error) {
+func (r *runbookRun) resolveReference(ref runbook.Reference) (*fleet.DefinitionVersion, error) {
 	if ref.Type == fleet.RunbookType {
 		_, version, err := r.childRunbook(ref.Name)
 		return version, err
@@ -153,7 +148,7 @@ func (r *run) resolveReference(ref runbook.Reference) (*fleet.DefinitionVersion,
 
 // planChild adds a step that starts child runs, and the steps of their runbook. targetErr is the
 // reason why targets could not be determined.
-func (r *run) planChild(
+func (r *runbookRun) planChild(
 	p *plan, prefix string, s *runbook.Step, scope runbook.Scope, targets []fleet.WindowTarget, targetErr error,
 ) {
 	stepName := prefix + s.Name
@@ -201,9 +196,9 @@ func combinedParameters(inputs *runbook.Child) map[string][]string {
 
 // newSampleChild returns a run that represents all child runs of a step. It is the first of them,
 // with only the values that they share.
-func (r *run) newSampleChild(inputs *runbook.Child, children *fleet.Children) *run {
+func (r *runbookRun) newSampleChild(inputs *runbook.Child, children *fleet.Children) *runbookRun {
 	const firstChild = 0
-	child := r.newChildRun(len(r.e.Steps), children, firstChild)
+	child := r.newChildRun(len(r.e.Steps), children, firstChild).runbookRun
 	child.sample = true
 	child.e.Approved = r.e.Approved
 	child.e.Run.Values = slices.DeleteFunc(child.e.Run.Values, func(v fleet.RunValue) bool {

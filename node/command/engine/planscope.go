@@ -17,7 +17,7 @@ var errLater = fleet.Errorf(fleet.NotFound, "it is known only when the step star
 
 // fixedScope returns a scope with only the values that can no longer change, given the steps
 // that can still start.
-func (r *run) fixedScope(reachable []*runbook.Step) runbook.Scope {
+func (r *runbookRun) fixedScope(reachable []*runbook.Step) runbook.Scope {
 	return func(name string) (runbook.Value, error) {
 		if r.mayChange(name, reachable) {
 			return runbook.Value{}, errLater
@@ -29,7 +29,7 @@ func (r *run) fixedScope(reachable []*runbook.Step) runbook.Scope {
 
 // mayChange reports whether a named value can be different by the time that a step reads it.
 // Names look like "Version" (a parameter), "build.Output" (a step's output) or "global:DATE".
-func (r *run) mayChange(name string, reachable []*runbook.Step) bool {
+func (r *runbookRun) mayChange(name string, reachable []*runbook.Step) bool {
 	step, _, isOutput := strings.Cut(name, ".")
 	switch {
 	case isOutput && slices.Contains(reachable, r.book.Step(step)):
@@ -50,7 +50,7 @@ func (r *run) mayChange(name string, reachable []*runbook.Step) bool {
 }
 
 // reachableSteps returns the steps that can still start, in the order of the file.
-func (r *run) reachableSteps() []*runbook.Step {
+func (r *runbookRun) reachableSteps() []*runbook.Step {
 	from := r.book.Steps[0]
 	if n := len(r.e.Steps); n > 0 {
 		from = r.book.Step(r.e.Steps[n-1].Task)
@@ -69,7 +69,7 @@ func (r *run) reachableSteps() []*runbook.Step {
 }
 
 // markReachable adds s, which may be nil, and all steps that can follow it to found.
-func (r *run) markReachable(s *runbook.Step, found map[*runbook.Step]bool) {
+func (r *runbookRun) markReachable(s *runbook.Step, found map[*runbook.Step]bool) {
 	if s == nil || found[s] {
 		return
 	}
@@ -80,7 +80,7 @@ func (r *run) markReachable(s *runbook.Step, found map[*runbook.Step]bool) {
 }
 
 // successors returns the steps that can directly follow s. Some may be nil.
-func (r *run) successors(s *runbook.Step) []*runbook.Step {
+func (r *runbookRun) successors(s *runbook.Step) []*runbook.Step {
 	if s.Action != runbook.ActionBranch {
 		return []*runbook.Step{s.Next, s.OnFailure, s.OnCancel, s.Loop, s.Body}
 	}

@@ -10,7 +10,7 @@ import (
 
 // StartProblem reports why an Outdated association cannot start its rollout now, or nil.
 func StartProblem(v state.View, in Input) error {
-	r := &run{View: v, in: in}
+	r := newAssociationRun(&run{View: v, in: in})
 	_, err := r.startRolloutIfDue()
 	return err
 }

@@ -28,7 +28,7 @@ type putParameterRequest struct {
 }
 
 // putParameter makes a new version of a parameter the effect of this record.
-func (r *run) putParameter(request runbook.Value) (none runbook.Value, _ error) {
+func (r *runbookRun) putParameter(request runbook.Value) (none runbook.Value, _ error) {
 	req, err := decodeRequest[putParameterRequest](request.Data)
 	if err != nil {
 		return none, err
@@ -49,7 +49,7 @@ func (r *run) putParameter(request runbook.Value) (none runbook.Value, _ error) 
 }
 
 // nextParameterVersion describes the version that req adds. It keeps the attributes that req omits.
-func (r *run) nextParameterVersion(req *putParameterRequest) (*entry.DefineItemV1, error) {
+func (r *runbookRun) nextParameterVersion(req *putParameterRequest) (*entry.DefineItemV1, error) {
 	// Check the permission first, because the other errors reveal whether the parameter exists.
 	if err := raftfsm.MayPutParameter(r.owner, req.Name); err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (r *run) nextParameterVersion(req *putParameterRequest) (*entry.DefineItemV
 }
 
 // storedSpelling returns "name" for "/name", or the reverse, if only that parameter exists.
-func (r *run) storedSpelling(name string) string {
+func (r *runbookRun) storedSpelling(name string) string {
 	other := definition.OtherSpelling(name)
 	if r.Newest(definition.Parameter, name) == nil && r.Newest(definition.Parameter, other) != nil {
 		return other
@@ -112,7 +112,7 @@ func checkParameterValue(req *putParameterRequest, item *entry.DefineItemV1, ori
 }
 
 // planParameter adds a step that stores a parameter to the subject of an approval.
-func (r *run) planParameter(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
+func (r *runbookRun) planParameter(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
 	task := &fleet.WindowTask{Document: runbook.PutParameter, Parameters: map[string][]string{}}
 
 	_, request, unknown := s.Call(scope)

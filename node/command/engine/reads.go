@@ -20,29 +20,29 @@ import (
 
 // A readOperation serves one of runbook.Reads.
 type readOperation struct {
-	serve  func(r *run, request any) (any, error)
+	serve  func(r *runbookRun, request any) (any, error)
 	origin runbook.Origin
 }
 
 // readOperations maps operation names to handlers. Responses that include host names,
 // addresses or results are host-controlled.
 var readOperations = map[string]readOperation{
-	describeHosts:               {withDecodedRequest((*run).describeInstances), fleet.FromHost},
-	runbook.DescribeEC2:         {withDecodedRequest((*run).describeEC2), fleet.FromHost},
-	runbook.DescribePatchStates: {withDecodedRequest((*run).describePatchStates), fleet.FromHost},
-	"GetAutomationExecution":    {withDecodedRequest((*run).getAutomation), fleet.FromFleet},
-	"GetCalendarState":          {withDecodedRequest((*run).getCalendarState), fleet.FromFleet},
-	"GetCommandInvocation":      {withDecodedRequest((*run).getInvocation), fleet.FromHost},
-	"GetParameter":              {withDecodedRequest((*run).getParameter), fleet.FromFleet},
-	"GetParameters":             {withDecodedRequest((*run).getParameters), fleet.FromFleet},
-	"GetParametersByPath":       {withDecodedRequest((*run).getParametersByPath), fleet.FromFleet},
-	"ListCommandInvocations":    {withDecodedRequest((*run).listInvocations), fleet.FromHost},
-	"ListCommands":              {withDecodedRequest((*run).listCommands), fleet.FromHost},
-	"ListTagsForResource":       {withDecodedRequest((*run).listTags), fleet.FromFleet},
+	describeHosts:               {withDecodedRequest((*runbookRun).describeInstances), fleet.FromHost},
+	runbook.DescribeEC2:         {withDecodedRequest((*runbookRun).describeEC2), fleet.FromHost},
+	runbook.DescribePatchStates: {withDecodedRequest((*runbookRun).describePatchStates), fleet.FromHost},
+	"GetAutomationExecution":    {withDecodedRequest((*runbookRun).getAutomation), fleet.FromFleet},
+	"GetCalendarState":          {withDecodedRequest((*runbookRun).getCalendarState), fleet.FromFleet},
+	"GetCommandInvocation":      {withDecodedRequest((*runbookRun).getInvocation), fleet.FromHost},
+	"GetParameter":              {withDecodedRequest((*runbookRun).getParameter), fleet.FromFleet},
+	"GetParameters":             {withDecodedRequest((*runbookRun).getParameters), fleet.FromFleet},
+	"GetParametersByPath":       {withDecodedRequest((*runbookRun).getParametersByPath), fleet.FromFleet},
+	"ListCommandInvocations":    {withDecodedRequest((*runbookRun).listInvocations), fleet.FromHost},
+	"ListCommands":              {withDecodedRequest((*runbookRun).listCommands), fleet.FromHost},
+	"ListTagsForResource":       {withDecodedRequest((*runbookRun).listTags), fleet.FromFleet},
 }
 
 // read answers one of runbook.Reads with the permissions of the owner.
-func (r *run) read(api string, request any) (runbook.Value, error) {
+func (r *runbookRun) read(api string, request any) (runbook.Value, error) {
 	op, known := readOperations[api]
 	if !known {
 		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "unsupported operation %.80q: expected one of %s",
@@ -66,8 +66,8 @@ func (r *run) read(api string, request any) (runbook.Value, error) {
 }
 
 // withDecodedRequest wraps a typed handler in one that first decodes the request.
-func withDecodedRequest[Request any](serve func(*run, *Request) (any, error)) func(*run, any) (any, error) {
-	return func(r *run, request any) (any, error) {
+func withDecodedRequest[Request any](serve func(*runbookRun, *Request) (any, error)) func(*runbookRun, any) (any, error) {
+	return func(r *runbookRun, request any) (any, error) {
 		req, err := decodeRequest[Request](request)
 		if err != nil {
 			return nil, err
@@ -173,11 +173,11 @@ func formatTimes(v any) {
 }
 
 // readsAll reports whether the owner may read everything.
-func (r *run) readsAll() bool { return policy.Of(r.owner).Has(policy.ReadFleet) }
+func (r *runbookRun) readsAll() bool { return policy.Of(r.owner).Has(policy.ReadFleet) }
 
 // readableHostFilter returns a predicate for the hosts on which the owner has a read permission. Unlike
 // in permittedHostFilter, eligible hosts do not count as voters.
-func (r *run) readableHostFilter(need policy.Request) func(*fleet.Node) bool {
+func (r *runbookRun) readableHostFilter(need policy.Request) func(*fleet.Node) bool {
 	if r.readsAll() {
 		return func(*fleet.Node) bool { return true }
 	}

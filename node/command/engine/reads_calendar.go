@@ -27,7 +27,7 @@ type calendarState struct {
 }
 
 // getCalendarState is CLOSED during any period of the named freezes, whichever windows they cover.
-func (r *run) getCalendarState(req *calendarRequest) (any, error) {
+func (r *runbookRun) getCalendarState(req *calendarRequest) (any, error) {
 	at := time.Unix(0, r.in.Time)
 	if text := strings.TrimSpace(req.AtTime); text != "" {
 		var err error
@@ -59,7 +59,7 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 	return result, nil
 }
 
-func (r *run) readableFreeze(name string) (*fleet.Freeze, error) {
+func (r *runbookRun) readableFreeze(name string) (*fleet.Freeze, error) {
 	if !raftfsm.ReadsFreeze(r.owner, name) {
 		return nil, policy.Denied("operator %q may not read change freeze %.140q: that requires Read or %s",
 			r.owner.Name, name, policy.SendCommand)

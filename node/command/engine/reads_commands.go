@@ -25,7 +25,7 @@ type readCommand struct {
 }
 
 // knownHost returns an enrolled or removed host. An unknown host has no labels.
-func (r *run) knownHost(id fleet.NodeID) *fleet.Node {
+func (r *runbookRun) knownHost(id fleet.NodeID) *fleet.Node {
 	if n := r.Node(id); n != nil {
 		return n
 	}
@@ -37,7 +37,7 @@ func (r *run) knownHost(id fleet.NodeID) *fleet.Node {
 
 // readableCommand returns the invocations on one host, or on all if host is empty. A hidden
 // command is not found.
-func (r *run) readableCommand(command, host string) (*readCommand, error) {
+func (r *runbookRun) readableCommand(command, host string) (*readCommand, error) {
 	id, err := fleet.ParseCommandID(strings.TrimSpace(command))
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "CommandId must be the ID of a command, not %.80q", command)
@@ -77,7 +77,7 @@ func (r *run) readableCommand(command, host string) (*readCommand, error) {
 
 // resolveInstanceID returns the ID for a host's name or ID. It does not look up an ID, because a
 // removed host still has its results.
-func (r *run) resolveInstanceID(host string) (fleet.NodeID, error) {
+func (r *runbookRun) resolveInstanceID(host string) (fleet.NodeID, error) {
 	if id, err := fleet.ParseNodeID(strings.TrimSpace(host)); err == nil {
 		return id, nil
 	}
@@ -90,7 +90,7 @@ func (r *run) resolveInstanceID(host string) (fleet.NodeID, error) {
 
 // failUnsigned turns each success that its host has not signed into a failure. The leader writes the
 // results to the log, and could otherwise steer a runbook with forged ones.
-func (r *run) failUnsigned(c *readCommand) {
+func (r *runbookRun) failUnsigned(c *readCommand) {
 	for i := range c.rows {
 		row := &c.rows[i]
 		if row.State == fleet.Success && !signedByHost(r.View, c.Command, row) {
@@ -101,7 +101,7 @@ func (r *run) failUnsigned(c *readCommand) {
 	}
 }
 
-func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
+func (r *runbookRun) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 	const allowStageFilter = true
 	keep, err := ssmview.CommandFilter(req.Filters, allowStageFilter, nil)
 	if err != nil {
@@ -146,7 +146,7 @@ func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 	return result, nil
 }
 
-func (r *run) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, error) {
+func (r *runbookRun) listInvocations(req *ssm.ListCommandInvocationsRequest) (any, error) {
 	if req.Details {
 		return nil, errNoOutput("Details")
 	}
@@ -187,7 +187,7 @@ type invocationOutcome struct {
 	StandardErrorContent  string `json:"StandardErrorContent,omitempty"`
 }
 
-func (r *run) getInvocation(req *ssm.GetCommandInvocationRequest) (any, error) {
+func (r *runbookRun) getInvocation(req *ssm.GetCommandInvocationRequest) (any, error) {
 	switch {
 	case req.PluginName != "":
 		return nil, errNoOutput("PluginName")
@@ -222,7 +222,7 @@ type automationStatus struct {
 	ParentAutomationExecutionId string                `json:"ParentAutomationExecutionId,omitempty"`
 }
 
-func (r *run) getAutomation(req *automationRequest) (any, error) {
+func (r *runbookRun) getAutomation(req *automationRequest) (any, error) {
 	e := r.Execution(strings.TrimSpace(req.AutomationExecutionId))
 	if e == nil || e.Type != fleet.RunbookType || !raftfsm.ReadsExecution(r.View, r.owner, &e.Execution) {
 		return nil, fleet.Errorf(fleet.NotFound, "AutomationExecutionId: run %.80q does not exist, or operator %q may not read it",

@@ -13,7 +13,7 @@ import (
 	"fleet/node/ssm"
 )
 
-func (r *run) describeEC2(req *ec2.Request) (any, error) {
+func (r *runbookRun) describeEC2(req *ec2.Request) (any, error) {
 	q, err := ec2.Compile(req.Filters)
 	if err != nil {
 		return nil, err

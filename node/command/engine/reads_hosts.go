@@ -29,7 +29,7 @@ const describeHosts = "DescribeInstanceInformation"
 const patchGroupTag = "Patch Group"
 
 // labelKey returns the label for a key in a runbook, which can also be the key of a tag.
-func (r *run) labelKey(key string) string {
+func (r *runbookRun) labelKey(key string) string {
 	if r.Features() < entry.Level6 {
 		return key
 	}
@@ -37,7 +37,7 @@ func (r *run) labelKey(key string) string {
 }
 
 // readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
-func (r *run) readableHosts(names ...string) []*fleet.Node {
+func (r *runbookRun) readableHosts(names ...string) []*fleet.Node {
 	readable := r.readableHostFilter(policy.Request{Operation: policy.ReadHosts})
 	hidden := func(n *fleet.Node) bool { return n == nil || !readable(n) }
 
@@ -73,7 +73,7 @@ func (r *run) readableHosts(names ...string) []*fleet.Node {
 }
 
 // readableHost returns the only host with an ID or name.
-func (r *run) readableHost(field, name string) (*fleet.Node, error) {
+func (r *runbookRun) readableHost(field, name string) (*fleet.Node, error) {
 	switch found := r.readableHosts(name); len(found) {
 	case 0:
 		return nil, fleet.Errorf(fleet.NotFound, "%s: host %.80q does not exist, or operator %q may not read it",
@@ -130,7 +130,7 @@ func (q *hostQuery) add(key string, values []string, activations *ssmview.Activa
 }
 
 // candidates returns the readable hosts that all InstanceIds filters name, by ID.
-func (q *hostQuery) candidates(r *run) []*fleet.Node {
+func (q *hostQuery) candidates(r *runbookRun) []*fleet.Node {
 	if len(q.names) == 0 {
 		readable := r.readableHostFilter(policy.Request{Operation: policy.ReadHosts})
 		return slices.DeleteFunc(r.Nodes(), func(n *fleet.Node) bool { return !readable(n) })
@@ -165,7 +165,7 @@ func (q *hostQuery) allowsPing(status string) bool {
 }
 
 // parseHostQuery combines both filter lists of a request.
-func (r *run) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
+func (r *runbookRun) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
 	filters := req.Filters
 	for _, f := range req.InstanceInformationFilterList {
 		filters = append(filters, ssm.InstanceInformationStringFilter{Key: f.Key, Values: f.ValueSet})
@@ -187,7 +187,7 @@ func (r *run) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activa
 	return q, nil
 }
 
-func (r *run) describeInstances(req *ssm.DescribeInstanceInformationRequest) (any, error) {
+func (r *runbookRun) describeInstances(req *ssm.DescribeInstanceInformationRequest) (any, error) {
 	activations := &ssmview.Activations{View: r.View}
 	q, err := r.parseHostQuery(req, activations)
 	if err != nil {
@@ -264,7 +264,7 @@ func trustUnchanged(outputs map[string]runbook.Value, s *runbook.Step, blanked a
 	}
 }
 
-func (r *run) listTags(req *ssm.ListTagsForResourceRequest) (any, error) {
+func (r *runbookRun) listTags(req *ssm.ListTagsForResourceRequest) (any, error) {
 	if req.ResourceType != ssm.ResourceManagedInstance {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported ResourceType %.80q: expected %s",
 			req.ResourceType, ssm.ResourceManagedInstance)

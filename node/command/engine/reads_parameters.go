@@ -39,7 +39,7 @@ const (
 	lookupByPath
 )
 
-func (r *run) parameterStore(lookup parameterLookup) paramstore.Store {
+func (r *runbookRun) parameterStore(lookup parameterLookup) paramstore.Store {
 	source := parameterSource{view: r.View, owner: r.owner, may: policy.Of(r.owner), lookup: lookup}
 	return paramstore.Store{Source: source, TagPrefix: "tag:"}
 }
@@ -139,15 +139,15 @@ func (parameterSource) Decrypt(_ context.Context, versions []paramstore.Version)
 	return nil
 }
 
-func (r *run) getParameter(req *ssm.GetParameterRequest) (any, error) {
+func (r *runbookRun) getParameter(req *ssm.GetParameterRequest) (any, error) {
 	return r.parameterStore(lookupByName).GetParameter(context.Background(), req)
 }
 
-func (r *run) getParameters(req *ssm.GetParametersRequest) (any, error) {
+func (r *runbookRun) getParameters(req *ssm.GetParametersRequest) (any, error) {
 	return r.parameterStore(lookupByName).GetParameters(context.Background(), req)
 }
 
-func (r *run) getParametersByPath(req *ssm.GetParametersByPathRequest) (any, error) {
+func (r *runbookRun) getParametersByPath(req *ssm.GetParametersByPathRequest) (any, error) {
 	store := r.parameterStore(lookupByPath)
 	req.MaxResults = 0 // a read returns all results at once
 

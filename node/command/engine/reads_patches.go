@@ -25,7 +25,7 @@ type patchStatesRequest struct {
 	NextToken   string   `json:"NextToken"`
 }
 
-func (r *run) describePatchStates(req *patchStatesRequest) (any, error) {
+func (r *runbookRun) describePatchStates(req *patchStatesRequest) (any, error) {
 	if len(req.InstanceIDs) == 0 || len(req.InstanceIDs) > runbook.MaxListed {
 		return nil, fleet.Errorf(fleet.Invalid, "InstanceIds: expected 1 to %d hosts", runbook.MaxListed)
 	}
@@ -63,7 +63,7 @@ func (r *run) describePatchStates(req *patchStatesRequest) (any, error) {
 }
 
 // reportsMayLag reports whether a scan or installation on any of the hosts ended within ReportDelay.
-func (r *run) reportsMayLag(hosts []*fleet.Node) bool {
+func (r *runbookRun) reportsMayLag(hosts []*fleet.Node) bool {
 	for _, c := range r.AllCommands() {
 		if c.Ended <= r.in.Stamp-int64(ReportDelay) {
 			continue

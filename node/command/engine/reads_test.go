@@ -64,7 +64,7 @@ func (r *reader) read(api, request string) (runbook.Value, error) {
 		r.asked = append(r.asked, r.view().NodeName(id))
 		return r.view().NodeName(id) == r.offline
 	}
-	reading := &run{View: r.view(), owner: owner, in: Input{Time: r.now.UnixNano(), Offline: offline}}
+	reading := newRunbookRun(&run{View: r.view(), owner: owner, in: Input{Time: r.now.UnixNano(), Offline: offline}})
 	return reading.read(api, data)
 }
 

@@ -16,7 +16,7 @@ const reasonRedescribed = "only its description or severity changed, so it does 
 
 // keptRevision returns the active revision if the rollout that is about to start keeps it, or else "".
 // That includes a later run of a version that has inherited its revision.
-func (r *run) keptRevision() string {
+func (r *associationRun) keptRevision() string {
 	active := r.activeWithSameUses()
 	if active != nil && (active.Source == r.e.Source || r.isRedescribed()) {
 		return active.Revision
@@ -25,7 +25,7 @@ func (r *run) keptRevision() string {
 }
 
 // activeWithSameUses returns the active rollout if it read the same definitions as r.uses, which must be final.
-func (r *run) activeWithSameUses() *state.Execution {
+func (r *associationRun) activeWithSameUses() *state.Execution {
 	active := r.Rollouts(r.e.Name).Active
 	if r.Features() < entry.Level8 || active == nil || !slices.Equal(active.Uses, r.uses) {
 		return nil
@@ -34,7 +34,7 @@ func (r *run) activeWithSameUses() *state.Execution {
 }
 
 // isRedescribed reports whether the rollout that is about to start has nothing to run.
-func (r *run) isRedescribed() bool {
+func (r *associationRun) isRedescribed() bool {
 	active := r.activeWithSameUses()
 	if active == nil || !r.e.Scheduled() { // an operator has asked for the run
 		return false

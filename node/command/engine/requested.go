@@ -15,7 +15,7 @@ import (
 )
 
 // startRequested starts or declines an execution that an operator asked for.
-func (r *run) startRequested() {
+func (r *anyRun) startRequested() {
 	req := r.startSignal()
 	err := r.prepare()
 	switch {
@@ -37,7 +37,7 @@ func (r *run) startRequested() {
 }
 
 // beginRequested starts a requested execution that is valid and needs no further approval.
-func (r *run) beginRequested(req *entry.SignalV1) {
+func (r *anyRun) beginRequested(req *entry.SignalV1) {
 	frozen := r.freezeReason() != ""
 	switch {
 	case req.Type == fleet.RunbookType:
@@ -49,18 +49,18 @@ func (r *run) beginRequested(req *entry.SignalV1) {
 			r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 		}
 	case req.Type == fleet.AssociationType:
-		if err := r.beginRollout(); err != nil {
+		if err := r.asAssociation().beginRollout(); err != nil {
 			r.setFinalStatus(fleet.ExecutionFailed, err.Error())
 		}
 	case frozen && req.Type == fleet.WindowType && !req.IgnoreFreeze:
-		r.skipForFreeze()
+		r.asWindow().skipForFreeze()
 	default:
 		r.begin()
 	}
 }
 
 // prepare checks and loads an execution that an operator asked for.
-func (r *run) prepare() error {
+func (r *anyRun) prepare() error {
 	req := r.startSignal()
 	r.e.Owner = r.e.StartedBy
 	if version := r.Newest(req.Type, req.Name); version != nil && req.Type != fleet.RunbookType {
@@ -84,7 +84,7 @@ func (r *run) prepare() error {
 }
 
 // authorizeStart returns the operator who asked for the execution, and an error unless they may start it.
-func (r *run) authorizeStart(req *entry.SignalV1) (by *fleet.Operator, err error) {
+func (r *anyRun) authorizeStart(req *entry.SignalV1) (by *fleet.Operator, err error) {
 	by = r.starter
 	if by == nil {
 		by, err = r.Starter(&r.e, r.in.Stamp)

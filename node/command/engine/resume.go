@@ -18,7 +18,7 @@ import (
 const notEndorsed = "the voters that signed it were replaced, or the fleet was restored, during the run"
 
 // resume continues from the stored execution.
-func (r *run) resume(row *state.Execution) {
+func (r *anyRun) resume(row *state.Execution) {
 	// The row belongs to the store, so copy the parts that are modified in place.
 	r.e = row.Execution
 	r.e.Steps = slices.Clone(row.Steps)
@@ -44,9 +44,20 @@ func (r *run) resume(row *state.Execution) {
 
 // load reads the tasks and the owner of an execution. It stores any error in r.broken instead of
 // returning it, because the execution must still get a record that ends it.
-func (r *run) load() {
-	content, hosts := r.storedTasks()
+func (r *anyRun) load() {
+	switch r.e.Type {
+	case fleet.AssociationType:
+		r.asAssociation().loadAssociation()
+	case fleet.RunbookType:
+		r.loadRunbook()
+	case fleet.AccessType: // an access request has no tasks
+		r.loadOwner()
+	default:
+		r.loadWindow()
+	}
+}
 
+func (r *run) loadOwner() {
 	switch {
 	case r.owner != nil: // inherited from the parent run
 	case r.starter != nil && r.e.Personal(): // a request is being validated, and would run as its signer
@@ -54,24 +65,17 @@ func (r *run) load() {
 	default:
 		r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
 	}
+}
 
-	switch r.e.Type {
-	case fleet.AssociationType:
-		r.loadAssociation(content)
-	case fleet.RunbookType:
-		if err := r.loadRunbook(); err != nil {
-			r.broken = err
-		}
-	case fleet.AccessType:
-		// An access request has no tasks.
-	default:
-		w, err := window.ParseFor(content, hosts)
-		if err != nil {
-			r.broken = cmp.Or(r.broken, err)
-			return
-		}
-		r.window = w
+// loadWindow reads the owner and the tasks of a window's run or an ad hoc rollout.
+func (r *taskRun) loadWindow() {
+	r.loadOwner()
+	w, err := window.ParseFor(r.storedTasks())
+	if err != nil {
+		r.broken = cmp.Or(r.broken, err)
+		return
 	}
+	r.window = w
 }
 
 // storedTasks returns the text that defines an execution. It is in a stored definition, or else in

@@ -16,12 +16,12 @@ import (
 )
 
 // isProtected reports whether a stop waits for s, which is running or about to start.
-func (r *run) isProtected(s *runbook.Step) bool {
+func (r *runbookRun) isProtected(s *runbook.Step) bool {
 	return s.Cleanup || r.isRollback(s)
 }
 
 // isRollback reports whether s, which is running or about to start, is part of a rollback.
-func (r *run) isRollback(s *runbook.Step) bool {
+func (r *runbookRun) isRollback(s *runbook.Step) bool {
 	failed := r.e.Run.Failure != ""
 	if !failed || r.Features() < entry.Level8 {
 		return false
@@ -38,7 +38,7 @@ func (r *run) isRollback(s *runbook.Step) bool {
 
 // skippedAheadTo reports whether the onFailure of an earlier step has led to s, or to a loop around it. That
 // is typical of a last step, such as one that returns a host to service, which follows a success too.
-func (r *run) skippedAheadTo(s *runbook.Step) bool {
+func (r *runbookRun) skippedAheadTo(s *runbook.Step) bool {
 	return slices.ContainsFunc(r.e.Steps, func(step fleet.ExecutionStep) bool {
 		if !step.Status.Final() || step.Status == fleet.ExecutionSuccess {
 			return false

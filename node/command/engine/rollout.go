@@ -75,15 +75,22 @@ func lostCanaries(v state.View, last *state.Execution) bool {
 	return attempts < maxAttempts
 }
 
-// loadAssociation reads the task of a rollout. If the rollout must not continue, it sets r.broken.
-func (r *run) loadAssociation(content []byte) {
+// setAssociation gives the run the one task that applies a.
+func (r *associationRun) setAssociation(a *fleet.Association) {
+	r.association = a
+	r.window = association.Rollout(a)
+}
+
+// loadAssociation reads the owner and the task of a rollout. If the rollout must not continue, it sets r.broken.
+func (r *associationRun) loadAssociation() {
+	r.loadOwner()
+	content, _ := r.storedTasks()
 	a, err := association.Parse(content)
 	if err != nil {
 		r.broken = cmp.Or(r.broken, err)
 		return
 	}
-	r.association = a
-	r.window = association.Rollout(a)
+	r.setAssociation(a)
 	if r.broken != nil {
 		return
 	}
@@ -103,7 +110,7 @@ func (r *run) loadAssociation(content []byte) {
 }
 
 // startRolloutIfDue starts the rollout of an association, and reports whether one is due.
-func (r *run) startRolloutIfDue() (bool, error) {
+func (r *associationRun) startRolloutIfDue() (bool, error) {
 	name := r.in.Association
 	due := time.Unix(0, r.in.Time)
 
@@ -118,7 +125,7 @@ func (r *run) startRolloutIfDue() (bool, error) {
 
 	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: due.UnixNano()}
 	r.bindVersion(r.Newest(r.e.Type, name))
-	r.load()
+	r.loadAssociation()
 	r.held = valuesToHold(r.View, name)
 
 	// The ID depends on the revision, which beginRollout computes. It is set even after an error.
@@ -129,7 +136,7 @@ func (r *run) startRolloutIfDue() (bool, error) {
 
 // beginRollout pins the revision of a rollout. If there is nothing to run, the rollout passes
 // immediately.
-func (r *run) beginRollout() error {
+func (r *associationRun) beginRollout() error {
 	if r.broken != nil {
 		return r.broken
 	}
@@ -160,7 +167,7 @@ func (r *run) beginRollout() error {
 
 // finalizeUses makes r.uses the sorted list of the definitions whose change must start another
 // rollout, and returns its encoding.
-func (r *run) finalizeUses(task *fleet.WindowTask, b *bound) []byte {
+func (r *associationRun) finalizeUses(task *fleet.WindowTask, b *bound) []byte {
 	if task.Runbook == "" {
 		r.usePackages(b)
 	}
@@ -178,7 +185,7 @@ func (r *run) finalizeUses(task *fleet.WindowTask, b *bound) []byte {
 }
 
 // recordRolloutStart sets the revision, status and times in the record of a new rollout.
-func (r *run) recordRolloutStart(b *bound, encodedUses []byte) {
+func (r *associationRun) recordRolloutStart(b *bound, encodedUses []byte) {
 	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
 		r.e.Due = max(r.e.Due, last.Due+1) // Due orders a version's rollouts, even if clocks are set back
 	}
@@ -199,7 +206,7 @@ func (r *run) recordRolloutStart(b *bound, encodedUses []byte) {
 }
 
 // passesWithoutRunning reports whether a rollout that ends without a command activates its revision.
-func (r *run) passesWithoutRunning(status fleet.ExecutionStatus) bool {
+func (r *associationRun) passesWithoutRunning(status fleet.ExecutionStatus) bool {
 	if status != fleet.ExecutionSkipped {
 		return status == fleet.ExecutionSuccess
 	}
@@ -219,7 +226,7 @@ func (r *run) passesWithoutRunning(status fleet.ExecutionStatus) bool {
 
 // reasonToSkipRollout returns the status and reason of a rollout that ends without a command. The reason
 // is empty if it can start, and an error means that it must not be recorded as started.
-func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
+func (r *associationRun) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
 	hosts := r.untargetedHosts(task, b.need)
 	blockedStatus, blockedReason := r.startObstacle()
 	canaries, canaryErr := r.canaries(task, hosts, b.installs) // matters only if the rollout is not skipped
@@ -250,7 +257,7 @@ func (r *run) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (_ fleet.Exe
 // rolloutHosts returns as many of a step's hosts as one command can name. Below entry.Level6, the
 // voters cannot split them over several commands. The first step always keeps its canaries. The hosts
 // that are left out apply the revision once it is active.
-func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
+func (r *associationRun) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
 	var canaries []*fleet.Node
 	if first {
 		const installs = false                          // the hosts of a patch installation are never limited
@@ -277,13 +284,8 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 
 // CheckAssociation is Check for a valid association.
 func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator) error {
-	r := &run{
-		View:        v,
-		association: a,
-		window:      association.Rollout(a),
-		owner:       owner,
-		in:          Input{Offline: func(fleet.NodeID) bool { return false }},
-	}
+	r := newAssociationRun(&run{View: v, owner: owner, in: Input{Offline: func(fleet.NodeID) bool { return false }}})
+	r.setAssociation(a)
 	if r.isAssociationInstall() && v.Features() < entry.Level6 {
 		return window.InField("Patch", entry.ErrNeedsLevel6)
 	}

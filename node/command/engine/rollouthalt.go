@@ -26,7 +26,7 @@ const stallTime = 10 * time.Minute
 
 // lastRolloutCommand returns the command that the rules in this file apply to, or nil. A rollout
 // has one task, so only its last step can be open.
-func (r *run) lastRolloutCommand() *fleet.Command {
+func (r *associationRun) lastRolloutCommand() *fleet.Command {
 	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 || r.Features() < entry.Level7 {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (r *run) lastRolloutCommand() *fleet.Command {
 //
 // As in SSM, a rejection does not count toward a command's MaxErrors, but it does fail the rollout.
 // Without a halt, the command would change all other hosts, which would then have to undo the change.
-func (r *run) failsByRejection() bool {
+func (r *associationRun) failsByRejection() bool {
 	if r.followsSSM() {
 		return false // in this mode, the revision becomes active despite failures
 	}
@@ -63,7 +63,7 @@ func (r *run) failsByRejection() bool {
 }
 
 // hasHostsToStart reports whether some hosts of a rollout's command still wait for their turn.
-func (r *run) hasHostsToStart() bool {
+func (r *associationRun) hasHostsToStart() bool {
 	c := r.lastRolloutCommand()
 	return c != nil && c.Count(fleet.Pending, fleet.Staged) > 0
 }
@@ -74,7 +74,7 @@ func (r *run) hasHostsToStart() bool {
 // But the other voters cannot verify the leader's report that a host is offline. So the caller may
 // use this only to end a rollout that has already halted. The command stays open, because a host that
 // has merely lost its network should finish its run.
-func (r *run) awaitsOnlyLostHosts() bool {
+func (r *associationRun) awaitsOnlyLostHosts() bool {
 	c := r.lastRolloutCommand()
 	if c == nil || !c.Open() {
 		return false
@@ -98,7 +98,7 @@ func holdsSlot(row *fleet.Invocation) bool {
 
 // stallsSchedule reports whether hosts that went offline during their run hold up the next scheduled
 // run of an association in fleet.ModeSSM. No other host would run it until their command expires.
-func (r *run) stallsSchedule() bool {
+func (r *associationRun) stallsSchedule() bool {
 	c := r.lastRolloutCommand()
 	if !r.followsSSM() || c == nil {
 		return false
@@ -130,7 +130,7 @@ func (r *run) stallsSchedule() bool {
 }
 
 // isNextRunDue reports whether the scheduled time that follows this rollout's has come.
-func (r *run) isNextRunDue() bool {
+func (r *associationRun) isNextRunDue() bool {
 	due := association.IntervalStart(r.association, time.Unix(0, r.e.Due))
 	timetable, err := association.TimetableOf(association.ScheduleOf(r.association), due)
 	if err != nil || timetable == nil { // the schedule has ended, or does not recur

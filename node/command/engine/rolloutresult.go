@@ -10,7 +10,7 @@ import (
 )
 
 // activate decides whether a rollout that ran to its end has passed.
-func (r *run) activate() {
+func (r *associationRun) activate() {
 	task := &r.window.Tasks[0]
 	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
 
@@ -31,7 +31,7 @@ func (r *run) activate() {
 
 // activateIfTolerated passes an unsuccessful rollout if every host was started, no canary failed,
 // and the failures are within MaxErrors.
-func (r *run) activateIfTolerated(hasCanaries bool) {
+func (r *associationRun) activateIfTolerated(hasCanaries bool) {
 	rounds := r.tally(association.TaskName) // the combined results of its commands
 	if rounds.hosts == 0 || rounds.status != fleet.ExecutionFailed {
 		return // it did not get past its canaries, or was canceled or cut off

@@ -67,7 +67,7 @@ type tally struct {
 	unstarted bool // some hosts were not started
 }
 
-func (r *run) tally(task string) (t tally) {
+func (r *taskRun) tally(task string) (t tally) {
 	for _, step := range r.e.Steps {
 		if step.Task != task || step.Canaries {
 			continue
@@ -138,7 +138,7 @@ func stopRounds(step *fleet.ExecutionStep, earlier tally, remaining int) bool {
 
 // nextRound returns the hosts that the next command of a task can hold, by ID, and the command.
 // Voters go last. b.req has the rate control of the whole task, and is changed to that of the round.
-func (r *run) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.Node, *entry.DerivedCommand, error) {
+func (r *taskRun) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.Node, *entry.DerivedCommand, error) {
 	total := earlier.hosts + len(hosts)
 	maxErrors := cmp.Or(earlier.maxErrors, b.req.MaxErrors)
 	concurrency, allowed := absoluteLimits(b.req.MaxConcurrency, maxErrors, total)
@@ -168,7 +168,7 @@ func (r *run) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.
 }
 
 // roundCommand is like commandFor, but also checks that the command fits in an entry with the record.
-func (r *run) roundCommand(b *bound, round []*fleet.Node) (*entry.DerivedCommand, error) {
+func (r *taskRun) roundCommand(b *bound, round []*fleet.Node) (*entry.DerivedCommand, error) {
 	command, err := r.commandFor(b, round)
 	if err != nil {
 		return command, err
@@ -191,7 +191,7 @@ func smallerRound(size int) int {
 }
 
 // votersLast returns a copy of hosts with the voters moved to the end.
-func (r *run) votersLast(hosts []*fleet.Node) []*fleet.Node {
+func (r *taskRun) votersLast(hosts []*fleet.Node) []*fleet.Node {
 	trust := r.Trust()
 	var others, voters []*fleet.Node
 	for _, n := range hosts {

@@ -35,7 +35,7 @@ type errFinal struct{ error }
 func (e errFinal) Unwrap() error { return e.error }
 
 // advanceRunbook ends and starts steps until one has to wait, or the record has its command or change.
-func (r *run) advanceRunbook() {
+func (r *runbookRun) advanceRunbook() {
 	for r.e.Open() && r.recordHasRoom() {
 		if r.broken != nil {
 			r.e.Halted = true
@@ -61,10 +61,12 @@ func (r *run) advanceRunbook() {
 
 // recordHasRoom reports whether another step can be part of the current record. It cannot once the
 // record has its command or effect, or must be derived again later.
-func (r *run) recordHasRoom() bool { return r.command == nil && r.effect == nil && r.retry == nil }
+func (r *runbookRun) recordHasRoom() bool {
+	return r.command == nil && r.effect == nil && r.retry == nil
+}
 
 // openStep returns the index of the step that is running, if there is one. Loops do not count.
-func (r *run) openStep() (i int, open bool) {
+func (r *runbookRun) openStep() (i int, open bool) {
 	i = len(r.e.Steps) - 1
 	return i, i >= 0 && !r.e.Steps[i].Status.Final() && !isLoop(&r.e.Steps[i])
 }
@@ -78,7 +80,7 @@ func (r *run) haltReason() string {
 }
 
 // startNext starts the next step or ends the run. It reports false while an attempt is not due.
-func (r *run) startNext() bool {
+func (r *runbookRun) startNext() bool {
 	progress := r.e.Run
 	if r.e.Halted {
 		r.endRun(fleet.ExecutionFailed, r.haltReason())
@@ -113,7 +115,7 @@ func (r *run) startNext() bool {
 }
 
 // runDeadline returns the time after which no step starts or waits.
-func (r *run) runDeadline() int64 {
+func (r *runbookRun) runDeadline() int64 {
 	if stopping := r.e.Run.Stopping; stopping != 0 && !r.atCleanupStep() {
 		return stopping + int64(cleanupTime)
 	}
@@ -121,7 +123,7 @@ func (r *run) runDeadline() int64 {
 }
 
 // startStep adds an attempt of s to the record, and starts its action.
-func (r *run) startStep(s *runbook.Step) {
+func (r *runbookRun) startStep(s *runbook.Step) {
 	progress := r.e.Run
 	step := fleet.ExecutionStep{
 		Task:      s.Name,
@@ -158,7 +160,7 @@ func (r *run) startStep(s *runbook.Step) {
 }
 
 // failToStart ends step i, whose action could not start. Later steps may still read its Status output.
-func (r *run) failToStart(i int, s *runbook.Step, cause error) {
+func (r *runbookRun) failToStart(i int, s *runbook.Step, cause error) {
 	hasStatus := s.SendsCommand() || s.Action == runbook.ActionRunbook
 	if hasStatus && slices.Contains(s.Used, "Status") {
 		status := map[string]runbook.Value{s.Name + ".Status": valueOf(fleet.ExecutionFailed, fleet.FromFleet)}
@@ -171,7 +173,7 @@ func (r *run) failToStart(i int, s *runbook.Step, cause error) {
 
 // endStep records the end of an attempt, and chooses what follows. With a successful status, err
 // is only a remark.
-func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
+func (r *runbookRun) endStep(i int, status fleet.ExecutionStatus, err error) {
 	step := &r.e.Steps[i]
 	step.Status = status
 	step.Ended = r.in.Time
@@ -201,7 +203,7 @@ func (r *run) endStep(i int, status fleet.ExecutionStatus, err error) {
 
 // handleFailedAttempt schedules another attempt of s, with exponential backoff. If there can be none,
 // it continues as the step's onFailure specifies.
-func (r *run) handleFailedAttempt(s *runbook.Step, step *fleet.ExecutionStep, cause error) {
+func (r *runbookRun) handleFailedAttempt(s *runbook.Step, step *fleet.ExecutionStep, cause error) {
 	_, final := errors.AsType[errFinal](cause)
 	attemptsLeft := step.Attempt+1 < s.MaxAttempts
 	if attemptsLeft && !final && !isLoop(step) {
@@ -224,7 +226,7 @@ func (r *run) handleFailedAttempt(s *runbook.Step, step *fleet.ExecutionStep, ca
 
 // noteFailure records how the last failed attempt of a step affects the result of the run. The
 // first failure that is critical or unhandled determines that result.
-func (r *run) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
+func (r *runbookRun) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
 	progress := r.e.Run
 	if progress.Failure != "" {
 		if s.Cleanup {
@@ -257,7 +259,7 @@ func errorWithHint(err error) string {
 }
 
 // goTo makes the first attempt of s the next step. If s is nil, no step follows.
-func (r *run) goTo(s *runbook.Step) {
+func (r *runbookRun) goTo(s *runbook.Step) {
 	r.e.Run.Next = ""
 	r.e.Run.Attempt = 0
 	r.e.Run.NotBefore = 0
@@ -267,7 +269,7 @@ func (r *run) goTo(s *runbook.Step) {
 }
 
 // proceed chooses the step after s, or the next iteration of its loop.
-func (r *run) proceed(s *runbook.Step) {
+func (r *runbookRun) proceed(s *runbook.Step) {
 	endsIteration := s.Next == nil && s.Loop != nil
 	if !endsIteration {
 		r.closeLoops(s.Next, fleet.ExecutionSuccess)
@@ -292,7 +294,7 @@ func errStepTimedOut(step *fleet.ExecutionStep) error {
 }
 
 // endRun ends a run and the steps that are still open.
-func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
+func (r *runbookRun) endRun(status fleet.ExecutionStatus, reason string) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if !step.Status.Final() {
@@ -309,5 +311,5 @@ func (r *run) endRun(status fleet.ExecutionStatus, reason string) {
 	r.e.Hosts = hosts.sum()
 	r.goTo(nil)
 	r.setFinalStatus(r.withLeftOut(status, reason))
-	r.reportShortfalls(hosts)
+	r.reportShortfalls(hosts, r.markLostBetweenSteps)
 }

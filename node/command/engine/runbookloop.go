@@ -15,7 +15,7 @@ import (
 func isLoop(step *fleet.ExecutionStep) bool { return "aws:"+step.Action == runbook.ActionLoop }
 
 // closeLoops ends the open loops that do not contain a step, which can be nil.
-func (r *run) closeLoops(target *runbook.Step, status fleet.ExecutionStatus) {
+func (r *runbookRun) closeLoops(target *runbook.Step, status fleet.ExecutionStatus) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if !isLoop(step) || step.Status.Final() {
@@ -35,7 +35,7 @@ const (
 	loopItem      = ".CurrentIteratorValue"
 )
 
-func (r *run) startLoop(i int, s *runbook.Step) error {
+func (r *runbookRun) startLoop(i int, s *runbook.Step) error {
 	// The counter is part of the record even if the items are invalid, so itemsErr is checked last.
 	items, itemsErr := s.Items(r.scope)
 	values := map[string]runbook.Value{s.Name + loopIteration: valueOf(0, fleet.FromPerson)}
@@ -50,7 +50,7 @@ func (r *run) startLoop(i int, s *runbook.Step) error {
 }
 
 // iterate starts the next iteration of the loop at step i, or ends it.
-func (r *run) iterate(i int, s *runbook.Step) error {
+func (r *runbookRun) iterate(i int, s *runbook.Step) error {
 	done := r.integer(s.Name + loopIteration)
 	values, more, err := r.nextIteration(s, done)
 	if err != nil {
@@ -71,7 +71,7 @@ func (r *run) iterate(i int, s *runbook.Step) error {
 }
 
 // finishLoop ends the loop at step i successfully, after the given number of iterations.
-func (r *run) finishLoop(i int, s *runbook.Step, iterations int) {
+func (r *runbookRun) finishLoop(i int, s *runbook.Step, iterations int) {
 	r.dropValues(func(v fleet.RunValue) bool { return v.Name == s.Name+loopItems })
 
 	var remark error
@@ -83,7 +83,7 @@ func (r *run) finishLoop(i int, s *runbook.Step, iterations int) {
 
 // nextIteration reports whether a loop continues after done iterations, and returns its outputs
 // for the next one.
-func (r *run) nextIteration(s *runbook.Step, done int) (values map[string]runbook.Value, more bool, err error) {
+func (r *runbookRun) nextIteration(s *runbook.Step, done int) (values map[string]runbook.Value, more bool, err error) {
 	values = map[string]runbook.Value{s.Name + loopIteration: valueOf(done+1, fleet.FromPerson)}
 
 	if items, found := r.value(s.Name + loopItems); found {

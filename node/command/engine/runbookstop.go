@@ -22,7 +22,7 @@ import (
 )
 
 // startsStopping reports whether a stop takes effect now.
-func (r *run) startsStopping() bool {
+func (r *runbookRun) startsStopping() bool {
 	if r.e.Run.Stopping != 0 {
 		return false
 	}
@@ -69,7 +69,7 @@ func stopsWithParent(v state.View, child *fleet.Execution, parent *state.Executi
 
 // mustStopForStarter reports whether a run stops because its starter has expired or logged out. Unlike a
 // stop by an operator, it lets a command or child run finish first.
-func (r *run) mustStopForStarter() bool {
+func (r *runbookRun) mustStopForStarter() bool {
 	if !r.outlivedStarter() {
 		return false
 	}
@@ -105,7 +105,7 @@ func isForceStopped(v state.View, e *fleet.Execution) bool {
 }
 
 // atCleanupStep reports whether a stop must wait for the step that is running or about to start.
-func (r *run) atCleanupStep() bool {
+func (r *runbookRun) atCleanupStep() bool {
 	if r.book == nil {
 		return false
 	}
@@ -119,7 +119,7 @@ func (r *run) survivesStop(step *fleet.ExecutionStep) bool {
 }
 
 // goToOnCancel makes a stopped run continue with the onCancel step of its last step, if there is one.
-func (r *run) goToOnCancel() {
+func (r *runbookRun) goToOnCancel() {
 	r.closeLoops(nil, fleet.ExecutionCancelled)
 
 	var next *runbook.Step
@@ -129,7 +129,7 @@ func (r *run) goToOnCancel() {
 	r.goTo(next)
 }
 
-func (r *run) endStoppedRun() {
+func (r *runbookRun) endStoppedRun() {
 	status := fleet.ExecutionCancelled
 	reason := stopReason(r.View, &r.e)
 	stoppedForStarter := reason == "" // no operator or parent stopped it, so mustStopForStarter did

@@ -33,7 +33,7 @@ const outputKey = 1 << 31
 var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
 
 // bindStep binds the command of a step, without its hosts.
-func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
+func (r *runbookRun) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
 	tracking := document.TrackIndirect
 	if r.Features() < entry.Level7 {
 		tracking = document.TrackDirect
@@ -59,7 +59,7 @@ func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, 
 }
 
 // sendStep builds the command of step i, and attaches it to the record.
-func (r *run) sendStep(i int, s *runbook.Step) error {
+func (r *runbookRun) sendStep(i int, s *runbook.Step) error {
 	target, err := r.targetOf(s, r.scope)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (r *run) sendStep(i int, s *runbook.Step) error {
 }
 
 // pollCommand ends step i once its command has ended.
-func (r *run) pollCommand(i int, stopped, late bool) {
+func (r *runbookRun) pollCommand(i int, stopped, late bool) {
 	step := &r.e.Steps[i]
 	c := r.Command(step.Command)
 	switch {
@@ -141,7 +141,7 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 
 // evaluateCommand verifies the hosts' results for the command of step i, and returns how the step
 // ends. A forged result also halts the run.
-func (r *run) evaluateCommand(i int, c *fleet.Command, stopped, late bool) (_ fleet.HostCounts, status fleet.ExecutionStatus, reason error) {
+func (r *runbookRun) evaluateCommand(i int, c *fleet.Command, stopped, late bool) (_ fleet.HostCounts, status fleet.ExecutionStatus, reason error) {
 	step := &r.e.Steps[i]
 	hosts := outcomes{}
 	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
@@ -168,7 +168,7 @@ func (r *run) evaluateCommand(i int, c *fleet.Command, stopped, late bool) (_ fl
 
 // abandonedStatus returns how a step ends although its command is still open. The error is final,
 // because another attempt could run concurrently with that command.
-func (r *run) abandonedStatus(step *fleet.ExecutionStep, c *fleet.Command, stopped bool) (fleet.ExecutionStatus, error) {
+func (r *runbookRun) abandonedStatus(step *fleet.ExecutionStep, c *fleet.Command, stopped bool) (fleet.ExecutionStatus, error) {
 	err := fmt.Errorf("%s did not confirm the cancellation, so the result is unknown", r.unfinishedHostsText(c))
 	if stopped {
 		return fleet.ExecutionCancelled, errFinal{err}
@@ -178,7 +178,7 @@ func (r *run) abandonedStatus(step *fleet.ExecutionStep, c *fleet.Command, stopp
 
 // commandStatus returns how a step ends, given the verified outcomes of its finished command. With
 // a successful status, the error names the failures that were tolerated.
-func (r *run) commandStatus(
+func (r *runbookRun) commandStatus(
 	step *fleet.ExecutionStep, c *fleet.Command, hosts *fleet.HostOutcomes, stopped, late bool,
 ) (fleet.ExecutionStatus, error) {
 	// Without a limit, a failure does not stop the command, but it does fail the step.
@@ -218,7 +218,7 @@ const cancelTime = 30 * time.Second
 
 // shouldAbandonCommand reports whether a step has waited long enough for a cancelled command. A dead host
 // would otherwise hold up onFailure, onCancel and the end of the run until the command expires.
-func (r *run) shouldAbandonCommand(step *fleet.ExecutionStep, stopped, late bool) bool {
+func (r *runbookRun) shouldAbandonCommand(step *fleet.ExecutionStep, stopped, late bool) bool {
 	// The hosts cannot have received a cancellation that is not committed yet.
 	stored := r.Execution(r.e.ID)
 	if !stored.Steps[len(r.e.Steps)-1].Cancelled {
@@ -232,7 +232,7 @@ func (r *run) shouldAbandonCommand(step *fleet.ExecutionStep, stopped, late bool
 	return late && over(step.Deadline)
 }
 
-func (r *run) unfinishedHostsText(c *fleet.Command) string {
+func (r *runbookRun) unfinishedHostsText(c *fleet.Command) string {
 	var names []string
 	for _, row := range r.Invocations(c.ID) {
 		if !row.State.Final() {
@@ -244,7 +244,7 @@ func (r *run) unfinishedHostsText(c *fleet.Command) string {
 }
 
 // failedHostsError names the hosts that did not succeed; it is nil if there are none.
-func (r *run) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
+func (r *runbookRun) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
 	// If there is only one host, prefer its own reason or exit code.
 	unsuccessful := h.Counts.Failed + h.Counts.Offline + h.Counts.NotStarted
 	if len(c.Targets) == 1 && unsuccessful == 1 {
@@ -285,7 +285,7 @@ func (r *run) failedHostsError(c *fleet.Command, h *fleet.HostOutcomes) error {
 
 // keepOutput stores the outputs of step i. A host's exit code and output count only with its signature.
 // If the output is temporarily unreadable, it sets r.retry instead.
-func (r *run) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) error {
+func (r *runbookRun) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) error {
 	s := r.book.Step(r.e.Steps[i].Task)
 	ran := runbook.Ran{CommandID: c.ID, Status: string(status)}
 

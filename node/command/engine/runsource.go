@@ -61,8 +61,15 @@ func ParseRunbookInput(req *entry.SignalV1) (*fleet.RunbookInput, error) {
 	return in, nil
 }
 
-// loadRunbook reads the steps of a run.
-func (r *run) loadRunbook() (err error) {
+// loadRunbook reads the owner and the steps of a run, and stores any error in r.broken.
+func (r *runbookRun) loadRunbook() {
+	r.loadOwner()
+	if err := r.readBook(); err != nil {
+		r.broken = err
+	}
+}
+
+func (r *runbookRun) readBook() (err error) {
 	r.source = r.SourceOf(&r.e)
 	if r.source == nil {
 		return fleet.Errorf(fleet.NotFound, "version %d of runbook %s was removed", r.e.Version, r.e.Name)
@@ -85,7 +92,7 @@ func (r *run) loadRunbook() (err error) {
 }
 
 // prepareRun fills in a run that an operator asked for.
-func (r *run) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
+func (r *runbookRun) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
 	version := r.Definition(req.Type, req.Name).Version(req.Version) // MayStart found it
 	in, err := ParseRunbookInput(req)
 	if err != nil {
@@ -112,8 +119,8 @@ func (r *run) prepareRun(req *entry.SignalV1, by *fleet.Operator) error {
 }
 
 // setInputs loads a new run, and checks its parameters.
-func (r *run) setInputs(given map[string]runbook.Value) error {
-	r.load()
+func (r *runbookRun) setInputs(given map[string]runbook.Value) error {
+	r.loadRunbook()
 	if r.broken != nil {
 		return r.broken
 	}
@@ -127,7 +134,7 @@ func (r *run) setInputs(given map[string]runbook.Value) error {
 }
 
 // beginRun starts a run whose inputs are set, or fails it if problem is not nil.
-func (r *run) beginRun(problem error) {
+func (r *runbookRun) beginRun(problem error) {
 	if problem != nil {
 		r.setFinalStatus(fleet.ExecutionFailed, errorWithHint(problem))
 		return
@@ -145,17 +152,11 @@ func (r *run) beginRun(problem error) {
 // runbook that it uses must not gain them, so the run is restricted to the versions that were
 // recorded (pinned) when the runbook was stored. An approval restricts versions in the same way.
 func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
-	executable := typ == entry.DocumentType || typ == fleet.RunbookType
-	delegated := r.book != nil && r.e.Run.Delegated
-
-	var v *fleet.DefinitionVersion
-	var err error
-	resolved := selector
-	if executable && delegated && !r.book.FollowDocuments {
-		v, resolved, err = r.pinnedVersion(typ, name, selector)
-	} else {
-		v, err = r.FindVersion(typ, name, selector)
+	resolve := r.resolve
+	if resolve == nil {
+		resolve = r.unpinnedVersion
 	}
+	v, resolved, err := resolve(typ, name, selector)
 	if err != nil {
 		return nil, err
 	}
@@ -166,9 +167,24 @@ func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersi
 	return v, nil
 }
 
+func (r *run) unpinnedVersion(typ, name, selector string) (*fleet.DefinitionVersion, string, error) {
+	v, err := r.FindVersion(typ, name, selector)
+	return v, selector, err
+}
+
+// resolveVersion is the resolver of a runbook. With its owner's permissions, it runs only what they pinned.
+func (r *runbookRun) resolveVersion(typ, name, selector string) (*fleet.DefinitionVersion, string, error) {
+	executable := typ == entry.DocumentType || typ == fleet.RunbookType
+	delegated := r.book != nil && r.e.Run.Delegated
+	if executable && delegated && !r.book.FollowDocuments {
+		return r.pinnedVersion(typ, name, selector)
+	}
+	return r.unpinnedVersion(typ, name, selector)
+}
+
 // pinnedVersion resolves a reference, and fails if the result has changed since the runbook was
 // stored. resolved is the pinned version number, or selector if the reference has no pin.
-func (r *run) pinnedVersion(typ, name, selector string) (v *fleet.DefinitionVersion, resolved string, err error) {
+func (r *runbookRun) pinnedVersion(typ, name, selector string) (v *fleet.DefinitionVersion, resolved string, err error) {
 	resolved = selector
 	pin, hasPin := r.pinOf(typ, name, selector)
 	if hasPin {
@@ -209,7 +225,7 @@ func (r *run) approvalCovers(typ, name, selector, resolved string, v *fleet.Defi
 }
 
 // pinOf returns the pin that was stored with the run's runbook for a reference.
-func (r *run) pinOf(typ, name, selector string) (fleet.DocumentPin, bool) {
+func (r *runbookRun) pinOf(typ, name, selector string) (fleet.DocumentPin, bool) {
 	var pins runbook.Pins
 	// If the pins are missing or invalid, pinnedVersion rejects whatever changed after the runbook was stored.
 	_ = json.Unmarshal([]byte(r.source.Attributes[runbook.PinnedAttribute]), &pins)
@@ -276,7 +292,7 @@ func RunbookProblem(v state.View, name string, version *fleet.DefinitionVersion,
 		return err
 	}
 
-	r := &run{View: v, book: book, source: version, owner: owner}
+	r := newRunbookRun(&run{View: v, owner: owner}).withBook(book, version)
 	r.e = fleet.Execution{Name: name, Run: &fleet.Run{Delegated: true}}
 
 	for _, ref := range book.References() {

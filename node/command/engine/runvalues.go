@@ -43,7 +43,7 @@ func valueOf(v any, origin fleet.Origin) runbook.Value {
 	return value
 }
 
-func (r *run) value(name string) (runbook.Value, bool) {
+func (r *runbookRun) value(name string) (runbook.Value, bool) {
 	if i := slices.IndexFunc(r.e.Run.Values, func(v fleet.RunValue) bool { return v.Name == name }); i >= 0 {
 		return runbook.Load(r.e.Run.Values[i]), true
 	}
@@ -51,7 +51,7 @@ func (r *run) value(name string) (runbook.Value, bool) {
 }
 
 // integer returns a counter, such as the iteration of a loop, or 0 if it is not set.
-func (r *run) integer(name string) int {
+func (r *runbookRun) integer(name string) int {
 	v, _ := r.value(name)
 	n, _ := strconv.Atoi(fmt.Sprint(v.Data)) // only the engine writes these
 	return n
@@ -70,7 +70,7 @@ func encodeRunValues(values map[string]runbook.Value) (stored []fleet.RunValue, 
 }
 
 // set adds or replaces values, or none if they exceed a limit.
-func (r *run) set(values map[string]runbook.Value) error {
+func (r *runbookRun) set(values map[string]runbook.Value) error {
 	all, err := encodeRunValues(values)
 	if err != nil {
 		return err
@@ -96,20 +96,20 @@ func (r *run) set(values map[string]runbook.Value) error {
 	return nil
 }
 
-func (r *run) dropOutputs(s *runbook.Step) {
+func (r *runbookRun) dropOutputs(s *runbook.Step) {
 	r.dropValues(func(v fleet.RunValue) bool { return strings.HasPrefix(v.Name, s.Name+".") })
 }
 
 // dropValues removes the matching values from a copy of the list, which the stored execution shares.
-func (r *run) dropValues(matches func(fleet.RunValue) bool) {
+func (r *runbookRun) dropValues(matches func(fleet.RunValue) bool) {
 	r.e.Run.Values = slices.DeleteFunc(slices.Clone(r.e.Run.Values), matches)
 }
 
 // scope is the runbook.Scope of a step that starts now.
-func (r *run) scope(name string) (runbook.Value, error) { return r.lookUp(name, r.in.Time) }
+func (r *runbookRun) scope(name string) (runbook.Value, error) { return r.lookUp(name, r.in.Time) }
 
 // lookUp resolves a name. at is the time for the date variables, in Unix nanoseconds.
-func (r *run) lookUp(name string, at int64) (runbook.Value, error) {
+func (r *runbookRun) lookUp(name string, at int64) (runbook.Value, error) {
 	if v, found := r.value(name); found {
 		return v, nil
 	}
@@ -134,7 +134,7 @@ func (r *run) lookUp(name string, at int64) (runbook.Value, error) {
 }
 
 // systemVariable returns the value of one of SSM's Automation system variables.
-func (r *run) systemVariable(name string, now time.Time) (text string, found bool) {
+func (r *runbookRun) systemVariable(name string, now time.Time) (text string, found bool) {
 	switch name {
 	case "global:DATE":
 		return now.Format("2006-01-02"), true
@@ -154,7 +154,7 @@ func (r *run) systemVariable(name string, now time.Time) (text string, found boo
 
 // checkRequesterMayRead applies to a run that waits for the approval of a role. The requester can
 // already see the run's values, so they must be allowed to read the parameter without that role.
-func (r *run) checkRequesterMayRead(parameter string) error {
+func (r *runbookRun) checkRequesterMayRead(parameter string) error {
 	if r.unapproved == nil || r.e.Approved != nil {
 		return nil
 	}
@@ -162,7 +162,7 @@ func (r *run) checkRequesterMayRead(parameter string) error {
 }
 
 // storedValue reads a parameter from the fleet's parameter store.
-func (r *run) storedValue(reference string) (runbook.Value, error) {
+func (r *runbookRun) storedValue(reference string) (runbook.Value, error) {
 	name, _ := fleet.CutSelector(reference)
 	if err := r.checkRequesterMayRead(name); err != nil {
 		return runbook.Value{}, err

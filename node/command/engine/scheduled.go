@@ -16,7 +16,7 @@ const maxMissed = 1000
 
 // startScheduled starts or declines the next run of a window, and reports whether one is due.
 // Missed runs are recorded first, together in one record.
-func (r *run) startScheduled() (bool, error) {
+func (r *windowRun) startScheduled() (bool, error) {
 	version := r.Window(r.in.Window)
 	if version == nil {
 		return false, nil
@@ -45,7 +45,7 @@ func (r *run) startScheduled() (bool, error) {
 		Due:  due.UnixNano(),
 	}
 	r.bindVersion(version)
-	r.load()
+	r.loadWindow()
 
 	frozen := r.freezeReason() != ""
 	switch {
@@ -64,7 +64,7 @@ func (r *run) startScheduled() (bool, error) {
 // freezeCausedSkip reports whether a change freeze, which applies now or applied at due, is the reason
 // to record. runs is how many scheduled runs the record covers, and due is the time of the last one.
 // A missed run raises a warning, which an unrelated freeze must not hide.
-func (r *run) freezeCausedSkip(due time.Time, missed bool, runs int) bool {
+func (r *windowRun) freezeCausedSkip(due time.Time, missed bool, runs int) bool {
 	if !missed {
 		return true
 	}
@@ -90,7 +90,7 @@ func tooLate(w *fleet.Window, calendar *window.Calendar, due, now time.Time) boo
 }
 
 // lastMissed returns the last of the consecutive missed runs that begin at first, and their number.
-func (r *run) lastMissed(w *fleet.Window, calendar *window.Calendar, first, now time.Time) (last time.Time, runs int) {
+func (r *windowRun) lastMissed(w *fleet.Window, calendar *window.Calendar, first, now time.Time) (last time.Time, runs int) {
 	last = first
 	for runs = 1; runs < maxMissed; runs++ {
 		next := calendar.Next(last)

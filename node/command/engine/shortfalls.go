@@ -24,8 +24,9 @@ func (r *run) reportsShortfalls() bool {
 }
 
 // reportShortfalls corrects the hosts, reason and status of a run that has just ended. hosts has
-// their outcomes according to its commands.
-func (r *run) reportShortfalls(hosts outcomes) {
+// their outcomes according to its commands. markLost corrects those of the hosts that dropped out during
+// the run, and returns notes about them.
+func (r *run) reportShortfalls(hosts outcomes, markLost func(outcomes) []string) {
 	if !r.reportsShortfalls() {
 		return
 	}
@@ -43,12 +44,7 @@ func (r *run) reportShortfalls(hosts outcomes) {
 		hosts[id] = notStarted
 	}
 	notes = append(notes, hosts.mark(unsupported, partial, "a step is not supported on %s"))
-	if r.e.Type == fleet.WindowType {
-		notes = append(notes, hosts.mark(r.hostsLostBetweenTasks(), notStarted, "%s left the targets between two tasks"))
-		notes = append(notes, hosts.mark(r.rejoinedHostsOfRun(), notStarted, "%s joined again after the window was stored"))
-	} else {
-		notes = append(notes, hosts.mark(r.hostsLostBetweenSteps(), notStarted, "%s left the targets between two steps"))
-	}
+	notes = append(notes, markLost(hosts)...)
 
 	notes = slices.DeleteFunc(notes, func(note string) bool { return note == "" })
 	if len(notes) == 0 && len(idle) > 0 { // otherwise its step has that reason

@@ -17,7 +17,7 @@ import (
 )
 
 // followsSSM reports whether the run is a rollout of an association in fleet.ModeSSM.
-func (r *run) followsSSM() bool {
+func (r *associationRun) followsSSM() bool {
 	return r.association != nil && association.FollowsSSM(r.association)
 }
 
@@ -61,7 +61,7 @@ func mayHaveMissed(rollout *state.Execution, n *fleet.Node) bool {
 // bindAssociation resolves the document and parameters of an association's task, and checks that the
 // owner may run it. A runbook has no single document, and its own runs resolve each step later. Its
 // result therefore has only the permission that the owner needs on each host.
-func (r *run) bindAssociation(task *fleet.WindowTask) (*bound, error) {
+func (r *associationRun) bindAssociation(task *fleet.WindowTask) (*bound, error) {
 	if task.Runbook == "" {
 		return r.bind(task, nil)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // targetOf returns the hosts of a step as the target of a task, or nil if it selects none.
-func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarget, error) {
+func (r *runbookRun) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarget, error) {
 	hosts, err := r.stepHosts(s, scope)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarge
 
 // stepHosts evaluates the inputs that select the hosts of a step. It returns nil if the step has
 // and needs none.
-func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
+func (r *runbookRun) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
 	// All voters must select the same hosts, so the older rules apply until all are upgraded.
 	evaluate := s.Hosts
 	if r.Features() < entry.Level6 {
@@ -84,7 +84,7 @@ func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, e
 }
 
 // hostNamed resolves a host ID or name. A host that the owner may not read is reported as not found.
-func (r *run) hostNamed(name string) (*fleet.Node, error) {
+func (r *runbookRun) hostNamed(name string) (*fleet.Node, error) {
 	found := r.NodesByName(name)
 	if _, err := fleet.ParseNodeID(name); err == nil { // a host must not impersonate another by using its ID as a name
 		found = []*fleet.Node{r.Node(r.Successor(fleet.NodeID(name)))}
@@ -104,7 +104,7 @@ func (r *run) hostNamed(name string) (*fleet.Node, error) {
 }
 
 // checkSelected is like checkCount, but its error lists the labels that matched nothing.
-func (r *run) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
+func (r *runbookRun) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
 	if len(hosts) > 0 || len(target.Labels) == 0 {
 		return r.checkCount(hosts)
 	}

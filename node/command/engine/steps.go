@@ -24,17 +24,18 @@ type haltCauses struct {
 }
 
 // advance records the steps that have ended, and sends the next command or ends the execution.
-func (r *run) advance() {
+func (r *taskRun) advance() {
+	rollout := r.asAssociation() // its rules for halting apply to no other execution
 	causes := haltCauses{
 		stoppedBy: r.StoppedBy(r.e.ID),
-		rejected:  r.failsByRejection(),
-		stalled:   r.stallsSchedule(),
+		rejected:  rollout.failsByRejection(),
+		stalled:   rollout.stallsSchedule(),
 	}
 
 	// Only the leader vouches that a host is offline, so that may end only an execution that has
 	// halted in an earlier record.
 	mode := awaitRunning
-	if r.e.Halted && r.awaitsOnlyLostHosts() {
+	if r.e.Halted && rollout.awaitsOnlyLostHosts() {
 		mode = abandonRunning
 	}
 	if r.mustHalt(causes) {
@@ -56,15 +57,15 @@ func (r *run) advance() {
 }
 
 // mustHalt reports whether the execution must start no further hosts.
-func (r *run) mustHalt(causes haltCauses) bool {
-	if causes.rejected && r.hasHostsToStart() {
+func (r *taskRun) mustHalt(causes haltCauses) bool {
+	if causes.rejected && r.asAssociation().hasHostsToStart() {
 		return true
 	}
 	return causes.stoppedBy != "" || causes.stalled || r.broken != nil
 }
 
 // startDueTasks starts steps until one sends a command, because a record carries at most one.
-func (r *run) startDueTasks() {
+func (r *taskRun) startDueTasks() {
 	for !r.e.Halted && r.command == nil {
 		task := r.nextTask()
 		if task == nil {
@@ -76,7 +77,7 @@ func (r *run) startDueTasks() {
 
 // cancelStepsAtCutoff cancels the running steps whose tasks ask for that. A package manager must not
 // be interrupted, so an installation always continues.
-func (r *run) cancelStepsAtCutoff() {
+func (r *taskRun) cancelStepsAtCutoff() {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if step.Status.Final() || step.Installs {
@@ -89,7 +90,7 @@ func (r *run) cancelStepsAtCutoff() {
 }
 
 // endTasks ends an execution that has no running step. The first case that applies gives the reason.
-func (r *run) endTasks(causes haltCauses) {
+func (r *taskRun) endTasks(causes haltCauses) {
 	switch {
 	case causes.stoppedBy != "":
 		r.finish(fleet.ExecutionCancelled, "stopped by "+string(causes.stoppedBy))
@@ -106,13 +107,13 @@ func (r *run) endTasks(causes haltCauses) {
 	default:
 		r.finishWithWorstStep()
 		if r.association != nil {
-			r.activate()
+			r.asAssociation().activate()
 		}
 	}
 }
 
 // tasks returns the tasks in the order in which they run.
-func (r *run) tasks() []fleet.WindowTask {
+func (r *taskRun) tasks() []fleet.WindowTask {
 	if r.window == nil {
 		return nil
 	}
@@ -121,7 +122,7 @@ func (r *run) tasks() []fleet.WindowTask {
 }
 
 // task returns a task by name; it is empty if the window is gone.
-func (r *run) task(name string) fleet.WindowTask {
+func (r *taskRun) task(name string) fleet.WindowTask {
 	for _, t := range r.tasks() {
 		if t.Name == name {
 			return t
@@ -141,7 +142,7 @@ func (r *run) lastStep(task string) *fleet.ExecutionStep {
 }
 
 // hasStepToStart reports whether a task has a step left to start.
-func (r *run) hasStepToStart(task string) bool {
+func (r *taskRun) hasStepToStart(task string) bool {
 	last := r.lastStep(task)
 	if last == nil {
 		return true
@@ -153,7 +154,7 @@ func (r *run) hasStepToStart(task string) bool {
 
 // blockedBy returns the earlier task that blocks task because it is running or did not
 // succeed, or nil.
-func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
+func (r *taskRun) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		last := r.lastStep(t.Name)
 		if t.Priority >= task.Priority || last == nil {
@@ -171,7 +172,7 @@ func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
 
 // hasTaskPassed reports whether the task that ended with a step succeeded on all hosts that were
 // online, and on at least one.
-func (r *run) hasTaskPassed(last *fleet.ExecutionStep) bool {
+func (r *taskRun) hasTaskPassed(last *fleet.ExecutionStep) bool {
 	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool {
 		return s.Task == last.Task && s.Counts.Succeeded > 0
 	})
@@ -180,7 +181,7 @@ func (r *run) hasTaskPassed(last *fleet.ExecutionStep) bool {
 }
 
 // isComplete reports whether no task is left to start, and none was cancelled.
-func (r *run) isComplete() bool {
+func (r *taskRun) isComplete() bool {
 	for _, t := range r.tasks() {
 		if r.hasStepToStart(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled {
 			return false
@@ -190,7 +191,7 @@ func (r *run) isComplete() bool {
 }
 
 // nextTask returns a task whose next step may start, or nil.
-func (r *run) nextTask() *fleet.WindowTask {
+func (r *taskRun) nextTask() *fleet.WindowTask {
 	for _, t := range r.tasks() {
 		if r.hasStepToStart(t.Name) && r.blockedBy(&t) == nil {
 			return &t
@@ -209,26 +210,26 @@ var severity = []fleet.ExecutionStatus{
 }
 
 // finish ends an execution with the given status, whatever the results of its steps.
-func (r *run) finish(status fleet.ExecutionStatus, reason string) {
+func (r *taskRun) finish(status fleet.ExecutionStatus, reason string) {
 	hosts := r.completeTaskRecord()
 	r.setFinalStatus(r.withLeftOut(status, reason))
-	r.reportShortfalls(hosts)
+	r.reportShortfalls(hosts, r.markLostBetweenTasks)
 }
 
 // finishWithWorstStep ends an execution with the worst status of its steps.
-func (r *run) finishWithWorstStep() {
+func (r *taskRun) finishWithWorstStep() {
 	hosts := r.completeTaskRecord()
 	worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
 		return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
 	})
 	reason := r.reasonForStatus(worst.Status)
 	r.setFinalStatus(r.withLeftOut(worst.Status, reason))
-	r.reportShortfalls(hosts)
+	r.reportShortfalls(hosts, r.markLostBetweenTasks)
 }
 
 // completeTaskRecord stores and returns the outcome of each host, and adds a step for each task that
 // did not start or continue.
-func (r *run) completeTaskRecord() outcomes {
+func (r *taskRun) completeTaskRecord() outcomes {
 	hosts := outcomes{}
 	for i := range r.e.Steps {
 		if c := r.Command(r.e.Steps[i].Command); c != nil {
@@ -253,7 +254,7 @@ func (r *run) completeTaskRecord() outcomes {
 }
 
 // markNotStarted adds the hosts that a task selects, but that none of its steps included.
-func (r *run) markNotStarted(hosts outcomes, task *fleet.WindowTask) {
+func (r *taskRun) markNotStarted(hosts outcomes, task *fleet.WindowTask) {
 	last := r.lastStep(task.Name)
 	if last == nil || leavesHosts(last) {
 		for _, n := range r.untargetedHosts(task, partialPermission(task)) {
@@ -278,7 +279,7 @@ func leavesHosts(step *fleet.ExecutionStep) bool {
 }
 
 // unstartedStep returns the step that records why a task did not start or continue.
-func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
+func (r *taskRun) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
 	step := fleet.ExecutionStep{Task: task.Name}
 	if earlier := r.tally(task.Name).rounds; earlier > 0 {
 		step.Round = earlier + 1
@@ -300,7 +301,7 @@ func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
 
 // reasonForStatus returns the reason of the first step with a status, and names the other tasks that failed.
 // For example: "task backup: its result is unknown; task restart failed".
-func (r *run) reasonForStatus(status fleet.ExecutionStatus) string {
+func (r *taskRun) reasonForStatus(status fleet.ExecutionStatus) string {
 	var parts []string
 	for _, step := range r.e.Steps {
 		if step.Status != status {

@@ -30,7 +30,7 @@ const (
 
 // nextCommand returns the command of a step and its hosts, which are the canaries, the next round
 // or all remaining hosts. It marks the step if others must follow.
-func (r *run) nextCommand(
+func (r *taskRun) nextCommand(
 	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
 ) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
 	canaries, err := r.nextCanaries(task, remaining, b.installs)
@@ -65,7 +65,7 @@ func (r *run) nextCommand(
 
 // canaryCommand returns the command for the canaries among a task's hosts. Canaries are never split
 // into rounds.
-func (r *run) canaryCommand(
+func (r *taskRun) canaryCommand(
 	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, canaries, hosts []*fleet.Node,
 ) (*entry.DerivedCommand, error) {
 	step.Canaries = len(canaries) < len(hosts) // if all hosts are canaries, no step follows
@@ -86,7 +86,7 @@ func (r *run) canaryCommand(
 	return r.commandFor(b, canaries)
 }
 
-func (r *run) comment(step *fleet.ExecutionStep) string {
+func (r *taskRun) comment(step *fleet.ExecutionStep) string {
 	var text string
 	switch {
 	case r.association != nil:

@@ -22,7 +22,7 @@ const (
 )
 
 // recordEndedSteps records the results of the steps whose commands or child runs have ended.
-func (r *run) recordEndedSteps(mode settleMode) {
+func (r *taskRun) recordEndedSteps(mode settleMode) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if step.Status.Final() {
@@ -48,7 +48,7 @@ func (r *run) recordEndedSteps(mode settleMode) {
 }
 
 // settleRunbookTask records the result of step i once its child runs have ended.
-func (r *run) settleRunbookTask(i int, mode settleMode) {
+func (r *taskRun) settleRunbookTask(i int, mode settleMode) {
 	over, err := r.settleChildren(i, mode)
 	if !over {
 		return
@@ -78,7 +78,7 @@ var (
 )
 
 // settleCommand records the result of step i, whose command c has ended.
-func (r *run) settleCommand(i int, c *fleet.Command) {
+func (r *taskRun) settleCommand(i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	hosts := outcomes{}
 
@@ -130,7 +130,7 @@ func (r *run) settleCommand(i int, c *fleet.Command) {
 }
 
 // anyNotAttempted reports whether a target of c timed out because fleet was late.
-func (r *run) anyNotAttempted(c *fleet.Command) bool {
+func (r *taskRun) anyNotAttempted(c *fleet.Command) bool {
 	if r.Features() < entry.Level7 {
 		return false
 	}

@@ -38,7 +38,7 @@ var ErrQueued = errors.New("a run with the same parameters has not ended")
 // TriggerDue reports whether Next would record a run for in.Trigger, and whether that run is
 // queued. coveredBy is the run that makes it unnecessary, if any. It uses only the trigger and the times from in.
 func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
-	r := &run{View: v, in: in}
+	r := newRunbookRun(&run{View: v, in: in})
 	due, err := r.startTriggered()
 	if err != nil { // the event is not dealt with, so it stays due
 		return true, errors.Is(err, ErrQueued), r.coveredBy
@@ -49,7 +49,7 @@ func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
 // startTriggered starts the run for an event, and reports whether one is due. The hourly rate limit
 // is measured from the event's time instead of the current time, so that a dropped event
 // cannot start a run later.
-func (r *run) startTriggered() (due bool, err error) {
+func (r *runbookRun) startTriggered() (due bool, err error) {
 	t := r.in.Trigger
 	version := raftfsm.DefaultRunbook(r.View, t.Runbook)
 	id := fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)
@@ -107,7 +107,7 @@ func (r *run) startTriggered() (due bool, err error) {
 
 // coveringRun returns the run among others that makes a run for the event unnecessary. If there is
 // none, queued reports whether the event must wait for a run that started too early to cover it.
-func (r *run) coveringRun(others []*state.Execution, eventTime int64) (_ *state.Execution, queued bool) {
+func (r *runbookRun) coveringRun(others []*state.Execution, eventTime int64) (_ *state.Execution, queued bool) {
 	for _, other := range others {
 		if !r.covers(other) {
 			continue
@@ -136,7 +136,7 @@ func countTriggered(runs []*state.Execution, trigger int, since int64) (started 
 }
 
 // covers reports whether another run has the same parameters, and had not ended before the event.
-func (r *run) covers(other *state.Execution) bool {
+func (r *runbookRun) covers(other *state.Execution) bool {
 	endedBefore := !other.Open() && other.Stamp < r.in.Trigger.Stamp
 	if other.Started == 0 || endedBefore {
 		return false

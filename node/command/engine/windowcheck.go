@@ -15,11 +15,11 @@ import (
 // Check reports why a task of a valid window would fail before it reaches a host: a missing
 // document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
 func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
-	r := &run{View: v, window: w, owner: owner}
+	r := &taskRun{run: &run{View: v, owner: owner}, window: w}
 	return r.check()
 }
 
-func (r *run) check() error {
+func (r *taskRun) check() error {
 	for i := range r.window.Tasks {
 		task := &r.window.Tasks[i]
 		if err := r.checkTask(task); err != nil {
@@ -29,7 +29,7 @@ func (r *run) check() error {
 	return nil
 }
 
-func (r *run) checkTask(task *fleet.WindowTask) error {
+func (r *taskRun) checkTask(task *fleet.WindowTask) error {
 	if task.Runbook != "" {
 		return r.checkRunbookTask(task)
 	}
@@ -76,7 +76,7 @@ func WindowProblem(v state.View, version *fleet.DefinitionVersion, stamp int64) 
 
 // CountTaskHosts returns how many hosts each task of a valid window selects for its owner.
 func CountTaskHosts(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
-	r := &run{View: v, window: w, owner: owner}
+	r := &taskRun{run: &run{View: v, owner: owner}, window: w}
 	counts := map[string]int{}
 	for i := range w.Tasks {
 		task := &w.Tasks[i]
