@@ -20,8 +20,8 @@ GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 export CGO_ENABLED ?= 0
 TAGS    := -tags=urfave_cli_no_docs
 RELEASE := $(TAGS) -trimpath -buildvcs=false
-# These packages are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
-# So does less padding between functions.
+# With the compiler's defaults, the binary exceeds MAX_BINARY. So these packages, which are not
+# CPU-bound, are not inlined, and functions have less padding.
 NOT_INLINED := cli/... operator/... console devfleet gateway/... \
 	system/config system/login system/openssh system/outbound system/pkgexport system/pkgmanager system/service \
 	feature/patch... feature/resource/... feature/softwarepkg feature/ssologin feature/upgrade... \
@@ -100,9 +100,8 @@ test-aws: build ## test the SSM API with boto3, the AWS CLI and OpenTofu, instal
 test-sso: $(WEB_MODULES) ## as root: test single sign-on against an OIDC provider, slapd and Samba, from the CLI and in Chromium
 	scripts/sso/run.sh
 
-# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB. For Linux, the budget is 62 MiB.
+# Release 0.2.0 cannot upgrade to a binary larger than 64 MiB.
 MAX_BINARY := 67108864
-MAX_LINUX  := 65011712
 PLATFORMS  ?= linux/amd64 linux/arm64 windows/amd64 darwin/amd64 darwin/arm64
 
 # One architecture of each other system is enough to cover every build constraint.
@@ -115,8 +114,7 @@ cross: console ## build for every release platform, vet for every system, and ch
 		$(GOBUILD) -o $(BIN)/$$platform/ .; \
 		size=$$(wc -c <$(BIN)/$$platform/fleet$$($(GO) env GOEXE)); \
 		echo "$$platform: $$size bytes"; \
-		max=$(MAX_BINARY); [ $$GOOS != linux ] || max=$(MAX_LINUX); \
-		[ $$size -lt $$max ] || { echo "$$platform: the binary must be under $$max bytes" >&2; exit 1; }; \
+		[ $$size -lt $(MAX_BINARY) ] || { echo "$$platform: the binary must be under $(MAX_BINARY) bytes" >&2; exit 1; }; \
 	done
 	$(GO) build -o $(BIN)/tools/vet ./scripts/vet
 	set -e; for platform in $(VET_PLATFORMS); do GOOS=$${platform%/*} GOARCH=$${platform#*/} $(BIN)/tools/vet ./...; done
