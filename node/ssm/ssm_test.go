@@ -51,6 +51,7 @@ var extensions = map[string]bool{
 	"Command.Notify":                      true,
 	"Command.Destinations":                true,
 	"Command.Operator":                    true,
+	"CommandInvocation.ReasonCodes":       true,
 	"Command.ExecutionId":                 true,
 	"Command.CancelledBy":                 true,
 	"Command.Person":                      true,

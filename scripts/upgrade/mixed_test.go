@@ -78,6 +78,8 @@ func mixVersions(t *testing.T, release string) {
 	w.sendPatchRun()
 	restore := w.upgradeUnderLoad(func() {
 		w.oldHostRunsPreviews()
+		w.oldHostIsNamed()
+		w.oldAndNewHostsSkipAlike()
 		w.sendPatchRun()
 	})
 

@@ -211,6 +211,7 @@ func samples() []any {
 			Approval:  fleet.CommandApproval{ExecutionId: "request", Role: "web-sudo", ApprovedBy: "ann", Reason: "reason"},
 		}}},
 		&DeriveRequest{Execution: command, Repeat: true},
+		&HeartbeatRequest{Capabilities: 0b111},
 	}
 }
 
