@@ -70,3 +70,11 @@ func rejectsMarker(reason string) bool {
 	return RejectsParameter(reason, NeedsParameter) ||
 		slices.ContainsFunc(Markers, func(m Marker) bool { return RejectsParameter(reason, m.Parameter) })
 }
+
+// ExplainRefusal replaces the error with which a released host refuses NeedsParameter.
+func ExplainRefusal(reason string) string {
+	if RejectsParameter(reason, NeedsParameter) {
+		return "the host needs an upgrade to release 0.6.0 for this document: fleet upgrade --help"
+	}
+	return reason
+}

@@ -6,7 +6,6 @@ package compat
 // Voters use these matchers to replay the logs of feature levels 1 to 7, so changing one corrupts state.
 
 import (
-	"slices"
 	"strings"
 )
 
@@ -122,6 +121,7 @@ func isWholeSkip(reason string) bool {
 	return matchPrefix("no step was run here", unmetPrecondition)(reason) || (onlyClause && isUnsupportedSkip(reason))
 }
 
+// isPartialSkip also finds the step of a nested document, whose reason follows the name of the outer step.
 func isPartialSkip(reason string) bool {
-	return !isWholeSkip(reason) && slices.ContainsFunc(strings.Split(reason, "; "), isUnsupportedSkip)
+	return !isWholeSkip(reason) && inClause(isUnsupportedSkip)(reason)
 }

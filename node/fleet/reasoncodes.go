@@ -129,13 +129,17 @@ func (v *ExecutionView) Has(code ReasonCode) bool {
 // Has reports whether the problem has a code.
 func (u *UnknownFacts) Has(code ReasonCode) bool { return HasReason(code, u.Problem, u.ProblemCode) }
 
+// ReasonCodesOf returns the codes of an invocation in SSM's shape.
+func ReasonCodesOf(i *ssm.CommandInvocation) (codes []ReasonCode) {
+	for _, code := range i.ReasonCodes {
+		codes = append(codes, ReasonCode(code))
+	}
+	return codes
+}
+
 // InvocationHas reports whether the reason of an invocation in SSM's shape has a code.
 func InvocationHas(i *ssm.CommandInvocation, code ReasonCode) bool {
-	var codes []ReasonCode
-	for _, c := range i.ReasonCodes {
-		codes = append(codes, ReasonCode(c))
-	}
-	return HasReason(code, i.TraceOutput, codes...)
+	return HasReason(code, i.TraceOutput, ReasonCodesOf(i)...)
 }
 
 // Code returns why a host has no result of its own, or "". It also works with voters before 0.5.0,

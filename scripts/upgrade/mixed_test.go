@@ -79,7 +79,9 @@ func mixVersions(t *testing.T, release string) {
 	restore := w.upgradeUnderLoad(func() {
 		w.oldHostRunsPreviews()
 		w.oldHostIsNamed()
-		w.oldAndNewHostsSkipAlike()
+		if release == Last { // earlier clients do not report skips
+			w.oldAndNewHostsSkipAlike()
+		}
 		w.sendPatchRun()
 	})
 

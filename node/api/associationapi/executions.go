@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"fleet/node/compat"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/shorten"
@@ -153,7 +154,7 @@ func (h *history) resultOf(host fleet.NodeID, run *fleet.AssociationRun) fleet.H
 		Version:    run.Version,
 		Started:    run.Started,
 		Status:     inventorydb.KnownStatus(run.Status),
-		Reason:     shortReason(run.Reason),
+		Reason:     shortReason(compat.ExplainRefusal(run.Reason)),
 	}
 	switch {
 	case run.Ended == 0:

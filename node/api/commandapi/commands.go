@@ -10,8 +10,10 @@ import (
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
 	"fleet/node/command/ssmview"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/wire"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -107,6 +109,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 
 		view := ssmview.Command(cmd)
 		view.Person = string(store.CommandPerson(cmd))
+		addModeParameters(&view, cmd)
 		if archiveErr != nil {
 			view.Status, view.StatusDetails = unknownStatus, unknownStatus
 		}
@@ -231,4 +234,21 @@ func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
 		}
 	}
 	return n
+}
+
+// addModeParameters shows the reserved parameters with which a command does something else than its document
+// says. Without them, a client that repeats the command would run that document. Released clients refuse to.
+func addModeParameters(view *ssm.Command, cmd *fleet.Command) {
+	var parameters wire.StringMap
+	if wire.Unmarshal(cmd.Parameters, &parameters) != nil {
+		return // it has none
+	}
+	for _, name := range []string{document.DryRunOnly, document.ReleaseDrain} {
+		if values, set := parameters[name]; set {
+			if view.Parameters == nil {
+				view.Parameters = map[string][]string{}
+			}
+			view.Parameters[name] = values
+		}
+	}
 }

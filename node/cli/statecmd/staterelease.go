@@ -1,7 +1,9 @@
 package statecmd
 
 import (
+	"cmp"
 	"fmt"
+	"io"
 
 	"github.com/urfave/cli/v2"
 
@@ -25,11 +27,18 @@ func stateRelease(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	var exit error
+	var names []string
 	for _, result := range results {
-		fmt.Fprintf(env.Out, "%s  %s\n", display.EscapeCell(result.Name), display.EscapeCell(cmdenv.FirstOf(result.Reason, result.Status)))
+		names = append(names, result.Name)
 		if result.Status != fleet.Success.Details() {
 			exit = cmdenv.ExitError(cmdenv.ExitSome)
 		}
 	}
-	return exit
+
+	table := func(w io.Writer) {
+		for _, result := range results {
+			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(result.Name), display.EscapeCell(cmdenv.FirstOf(result.Reason, result.Status)))
+		}
+	}
+	return cmp.Or(env.Print(c, cmdenv.Result{Value: results, Names: names, Table: table}), exit)
 }

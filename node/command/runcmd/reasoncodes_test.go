@@ -31,6 +31,8 @@ func TestCodesAgreeWithText(t *testing.T) {
 		excluded    = skippedByPrecondition(on("Windows"), "Linux", problems)
 		unmet       = skippedByPrecondition(nil, "Linux", []string{`"StringEquals": [{{ a }}, b]`})
 	)
+	nested := combine(ActionScript, unsupported)
+	nested.Skipped, nested.nestedSkip = false, true
 
 	for _, c := range []struct {
 		name  string
@@ -44,6 +46,7 @@ func TestCodesAgreeWithText(t *testing.T) {
 		{"all steps skipped", []Outcome{unmet, excluded}, codes{fleet.NoStepRan, fleet.OtherPlatform}},
 		{"a step for each system", []Outcome{ran, excluded}, codes{fleet.StepsSkipped}},
 		{"an unsupported step among others", []Outcome{ran, unsupported}, codes{fleet.StepsSkipped, fleet.OtherPlatform, fleet.StepUnsupported}},
+		{"an unsupported step in a nested document", []Outcome{ran, nested}, codes{fleet.OtherPlatform, fleet.StepUnsupported}},
 		{"output cut", []Outcome{outputHeld, ran}, codes{fleet.OutputCut}},
 		{"output cut before a failure", []Outcome{outputHeld, failed("exit code 1")}, codes{fleet.OutputCut}},
 	} {

@@ -36,13 +36,8 @@ type Rerun struct {
 // uses each host's current baseline, unless the original named one.
 func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations []ssm.CommandInvocation,
 	r Rerun) (*Command, []string, error) {
-	switch old.DocumentName {
-	case entry.SessionDocument:
-		return nil, nil, operator.Usagef("%s is a session and cannot be rerun", old.CommandId).
-			WithHint("open a new one with: fleet shell HOST")
-	case document.Copy, document.Collect:
-		return nil, nil, operator.Usagef("%s is a file copy and cannot be rerun", old.CommandId).
-			WithHint("repeat the fleet cp command, which resumes it")
+	if err := checkRepeatable(&old); err != nil {
+		return nil, nil, err
 	}
 
 	parameters := map[string][]string{}
@@ -97,6 +92,26 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		}
 	}
 	return c, notes, nil
+}
+
+// checkRepeatable fails if sending a command's document again would not do what the command did.
+func checkRepeatable(old *ssm.Command) error {
+	released := old.Parameters[document.ReleaseDrain]
+	switch {
+	case old.DocumentName == entry.SessionDocument:
+		return operator.Usagef("%s is a session and cannot be rerun", old.CommandId).
+			WithHint("open a new one with: fleet shell HOST")
+	case old.DocumentName == document.Copy, old.DocumentName == document.Collect:
+		return operator.Usagef("%s is a file copy and cannot be rerun", old.CommandId).
+			WithHint("repeat the fleet cp command, which resumes it")
+	case old.Parameters[document.DryRunOnly] != nil:
+		return operator.Usagef("%s is a dry run and cannot be rerun", old.CommandId).
+			WithHint("repeat the command that made it, such as fleet diff DIR --hosts")
+	case len(released) > 0:
+		return operator.Usagef("%s releases a drained host and cannot be rerun", old.CommandId).
+			WithHint("repeat it with: fleet state run %.100s --release HOST", released[0])
+	}
+	return nil
 }
 
 // selectHosts selects the hosts on which to repeat old. If possible, it evaluates the original

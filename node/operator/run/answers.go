@@ -51,6 +51,7 @@ func (d *Detail) Answers() *Answers {
 				Status:        i.Status,
 				StatusDetails: i.StatusDetails,
 				Reason:        i.TraceOutput,
+				ReasonCodes:   fleet.ReasonCodesOf(&i),
 				Final:         true,
 			}})
 		}
