@@ -236,8 +236,8 @@ func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
 	return n
 }
 
-// addModeParameters shows the reserved parameters with which a command does something else than its document
-// says. Without them, a client that repeats the command would run that document. Released clients refuse to.
+// addModeParameters shows the reserved parameters that keep a command from applying its document. Without
+// them, a client that repeats the command would apply it. Released clients reject them as unknown.
 func addModeParameters(view *ssm.Command, cmd *fleet.Command) {
 	var parameters wire.StringMap
 	if wire.Unmarshal(cmd.Parameters, &parameters) != nil {

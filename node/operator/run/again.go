@@ -79,7 +79,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		return nil, nil, err
 	}
 	bindNotes, err := c.Bind(ctx, api, hosts)
-	notes := slices.Concat(hosts.Notes, deletionNotes, recipientNotes(notify, old.Destinations), bindNotes)
+	notes := slices.Concat(hosts.Notes, automationNotes(&old), deletionNotes, recipientNotes(notify, old.Destinations), bindNotes)
 	if err != nil {
 		return c, notes, err
 	}
@@ -112,6 +112,15 @@ func checkRepeatable(old *ssm.Command) error {
 			WithHint("repeat it with: fleet state run %.100s --release HOST", released[0])
 	}
 	return nil
+}
+
+// automationNotes warns that repeating a command of the voters omits what they did around it.
+func automationNotes(old *ssm.Command) []string {
+	if !fleet.IsDerivedID(old.CommandId) {
+		return nil
+	}
+	return []string{"this repeats only the document, not the window, runbook or association that sent it; " +
+		"to run an association's --before and --after scripts too, use: fleet state run NAME"}
 }
 
 // selectHosts selects the hosts on which to repeat old. If possible, it evaluates the original

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fleet/node/api/client"
+	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
@@ -33,5 +34,30 @@ func TestRerunExplainsEmptySelection(t *testing.T) {
 		if err == nil || err.Error() != want {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestRerunOfAutomationWarnsAboutHooks(t *testing.T) {
+	sentByVoters := ssm.Command{CommandId: fleet.DerivedID("a rollout")}
+	if notes := automationNotes(&sentByVoters); len(notes) != 1 || !strings.Contains(notes[0], "--before") {
+		t.Errorf("got the notes %q, want one about the association's scripts", notes)
+	}
+
+	sentByOperator := ssm.Command{CommandId: "6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b"}
+	if notes := automationNotes(&sentByOperator); notes != nil {
+		t.Errorf("got the notes %q, want none", notes)
+	}
+}
+
+// "fleet command show" builds its advice from a listing instead of events.
+func TestListedResultKeepsItsCode(t *testing.T) {
+	const host = "mi-00000000000000001"
+	listed := Detail{CommandInvocations: []ssm.CommandInvocation{{
+		InstanceId: host, Status: "Failed", StatusDetails: "Undeliverable",
+		TraceOutput: fleet.CanQuote.UpgradeReason(), ReasonCodes: []string{string(fleet.HostTooOld)},
+	}}}
+
+	if got := remedyState(listed.Answers().Final[host]); got != tooOld {
+		t.Errorf("got the advice for %s, want that for %s", got, tooOld)
 	}
 }
