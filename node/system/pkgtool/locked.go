@@ -19,11 +19,17 @@ var aptLocked = []string{
 
 var rpmLocked = []string{"Failed to obtain", "exit_on_lock", "already locked", "is locked by", "can't create transaction lock"}
 
+// aptCannotLock precedes one of aptLocked if no waiting will get the lock, as for an agent that is not root.
+const aptCannotLock = "Could not open lock file"
+
 // LockTime is how long to wait for another process to unlock the package database.
 const LockTime = 5 * time.Minute
 
 // IsLockError reports whether err means that another program holds the package database lock.
 func IsLockError(err error) bool {
+	if FailedWith(err, aptCannotLock) {
+		return false
+	}
 	return FailedWith(err, slices.Concat(aptLocked, rpmLocked)...) || errors.Is(err, wua.ErrBusy)
 }
 
