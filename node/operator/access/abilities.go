@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet/node/api/client"
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
@@ -13,7 +14,7 @@ import (
 
 // Abilities lists what the caller may do somewhere, and the roles that they may request. It is for
 // menus, and enforces nothing. Besides permissions, may has:
-//   - "RunScripts", "Patch" and "InstallPackages", for those built-in documents;
+//   - "RunScripts", "Patch", "Reboot", "ScanHardening" and "InstallPackages", for those built-in documents;
 //   - "OverrideBaseline", for patching with --only;
 //   - "Own", for owning scheduled work such as windows, which a temporary lease or login cannot do;
 //   - "Admin", for a key that has all permissions and no expiry.
@@ -59,6 +60,8 @@ func documentAbilities(permissions *policy.Permissions) (abilities []string) {
 	documents := map[string]string{
 		"RunScripts":      scriptDocuments[0], // Fleet-RunShellScript
 		"Patch":           definition.PatchDocument,
+		"Reboot":          document.Reboot,
+		"ScanHardening":   document.HardeningScan,
 		"InstallPackages": "AWS-ConfigureAWSPackage",
 	}
 	for ability, name := range documents {

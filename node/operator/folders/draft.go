@@ -37,7 +37,7 @@ type Draft struct {
 
 var draftTypes = []string{
 	fleet.WindowType, fleet.FreezeType, fleet.AssociationType, fleet.NotificationType,
-	folder.Document, fleet.RunbookType, fleet.RoleType, fleet.ProviderType,
+	folder.Document, folder.Baseline, fleet.RunbookType, fleet.RoleType, fleet.ProviderType,
 }
 
 func checkReference(typ, name string) error {
@@ -61,7 +61,7 @@ func OpenDraft(ctx context.Context, api *client.Client, typ, name string) (*Draf
 	}
 	d := &Draft{Type: typ, Name: v.Name, Version: v.Version, Text: string(v.Bytes())}
 
-	// Documents and runbooks are edited as text. The other types are stored in another form, so
+	// Documents, baselines and runbooks are edited as text. The other types are stored in another form, so
 	// they are exported as a file first.
 	if !isConverted(typ) || typ == fleet.RunbookType {
 		return d, nil

@@ -163,3 +163,32 @@ func UseOperatorFilter(req *ssm.ListCommandsRequest, err error) bool {
 	req.Filters[i].Key = "Operator"
 	return true
 }
+
+// StatusesOn returns how some commands went on one host, by their IDs. A command's own status is
+// that of all its hosts, and can be Success although it never reached this one.
+func StatusesOn(ctx context.Context, api *client.Client, host fleet.NodeID, commands []ssm.Command) (map[string]string, error) {
+	wanted := map[string]bool{}
+	for _, cmd := range commands {
+		wanted[cmd.CommandId] = true
+	}
+
+	statuses := map[string]string{}
+	req := ssm.ListCommandInvocationsRequest{InstanceId: string(host), MaxResults: commandsPage}
+	for len(statuses) < len(wanted) {
+		var page ssm.ListCommandInvocationsResult
+		if err := ops.ListCommandInvocations.Call(ctx, api, req, &page); err != nil {
+			return nil, err
+		}
+		for _, i := range page.CommandInvocations {
+			if wanted[i.CommandId] {
+				statuses[i.CommandId] = i.StatusDetails
+			}
+		}
+
+		if page.NextToken == "" {
+			break
+		}
+		req.NextToken = page.NextToken
+	}
+	return statuses, nil
+}

@@ -93,27 +93,33 @@ func Preview(ctx context.Context, api *client.Client, changes []fleet.ProposedCh
 // Rehearse returns the side effects of the changes that do makes, or the error with which they
 // would fail. It changes nothing: do runs with a context in which the client only collects its
 // changes, and then passes them all to a reviewer instead of sending them.
-func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) error) (warnings []fleet.Warning, _ error) {
+func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) error) ([]fleet.Warning, error) {
+	consequences, err := ConsequencesOf(ctx, api, do)
+	return SideEffects(consequences), err
+}
+
+// ConsequencesOf is like Rehearse, but returns all consequences, with their types.
+func ConsequencesOf(ctx context.Context, api *client.Client, do func(context.Context) error) (all []fleet.Consequence, _ error) {
 	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) (err error) {
-		warnings, err = reviewChanges(ctx, api, changes)
+		all, err = reviewChanges(ctx, api, changes)
 		return err
 	}
 
 	_, err := api.Review(client.WithReviewer(ctx, review), do)
-	return warnings, err
+	return all, err
 }
 
-// reviewChanges returns the side effects of changes, and the error with which they would fail.
-func reviewChanges(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) ([]fleet.Warning, error) {
+// reviewChanges returns the consequences of changes, and the error with which they would fail.
+func reviewChanges(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) ([]fleet.Consequence, error) {
 	result, rejection := Preview(ctx, api, changes, withCheck)
 	if rejection != nil {
 		// Either the voters reject a change, or they are too old to have a preview. Ask again without
 		// the check: if that fails with NotFound too, the operation itself is missing.
 		if _, err := Preview(ctx, api, changes, withoutCheck); fleet.KindOf(err) == fleet.NotFound {
-			return []fleet.Warning{{Message: "cannot check what this change stops or narrows: " + err.Error()}}, nil
+			return []fleet.Consequence{{Effect: fleet.EffectWarns, Message: "cannot check what this change stops or narrows: " + err.Error()}}, nil
 		}
 	}
-	return SideEffects(result.Consequences), rejection
+	return result.Consequences, rejection
 }
 
 // SideEffects returns the consequences that go beyond what the user asked for, as warnings.

@@ -49,6 +49,7 @@ type simulatedHost struct {
 	labels map[string]string
 	key    identity.PrivateKey
 	id     fleet.NodeID
+	more   map[string]inventoryspec.Content // further parts of its inventory
 }
 
 // One host in offlineEvery is offline, and one in unscannedEvery has no patch scan.
@@ -307,5 +308,6 @@ func (h *simulatedHost) inventory(now time.Time) map[string]inventoryspec.Conten
 			MissingCount: n, SecurityNonCompliantCount: n, PendingCount: n,
 		}})
 	}
+	maps.Copy(parts, h.more)
 	return parts
 }
