@@ -8,6 +8,10 @@ const (
 	pageSize    = 50
 	maxSetInURL = 2000 // characters of a node set
 
+	// maxSelectedSet is that limit for the hosts that the user has selected. The page opens such a
+	// link by itself, but a reload sends it to the server, which accepts 64 KiB of headers.
+	maxSelectedSet = 20_000
+
 	// allPages is the page number with which a download asks for a whole list.
 	// It receives at most maxDownloadRows, and sees from the total whether that is all.
 	allPages        = -1

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strings"
@@ -31,6 +32,9 @@ type commandSearch struct {
 	run.Filter
 	Node  string
 	Limit int
+	All   bool // include sessions and other internal commands
+
+	OnHost bool // Node is an ID, and each row has the status on that host
 }
 
 // A commandRow is a command without its parameters and targets, which can be large.
@@ -63,14 +67,25 @@ func commandList(ctx context.Context, c *caller, req commandSearch) (commandHist
 	}
 
 	// One extra command shows whether there are more.
-	all, err := run.History(ctx, c.api, filters, req.Node, req.Limit+1)
+	listing := run.Listing{Filters: filters, Host: req.Node, Limit: req.Limit + 1, HideInternal: !req.All && req.Document == ""}
+	all, hidden, err := listing.Read(ctx, c.api)
 	if err != nil {
 		return commandHistory{}, err
 	}
 	shown := first(all.Commands, req.Limit)
+
+	if req.OnHost {
+		statuses, err := run.StatusesOn(ctx, c.api, fleet.NodeID(req.Node), shown)
+		if err != nil {
+			return commandHistory{}, err
+		}
+		for i := range shown {
+			shown[i].Status = cmp.Or(statuses[shown[i].CommandId], "Unknown")
+		}
+	}
 	return commandHistory{
 		Commands: operator.Map(shown, commandRowOf),
-		More:     len(shown) < len(all.Commands),
+		More:     len(shown) < len(all.Commands) || hidden == run.MaxHidden,
 		Statuses: run.Statuses,
 	}, nil
 }

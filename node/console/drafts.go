@@ -1,7 +1,7 @@
 package console
 
-// The editor for windows, freezes, associations, notifications, documents, runbooks, roles and
-// identity providers.
+// The editor for windows, freezes, associations, notifications, documents, baselines, runbooks,
+// roles and identity providers.
 
 import (
 	"context"
@@ -121,8 +121,16 @@ type documentPage struct {
 	Paging    paging
 }
 
-func listDocuments(ctx context.Context, c *caller, req textSearch) (p documentPage, _ error) {
-	all, err := definitions.List(ctx, c.api, folder.Document)
+func listDocuments(ctx context.Context, c *caller, req textSearch) (documentPage, error) {
+	return c.listStored(ctx, folder.Document, req)
+}
+
+func listBaselines(ctx context.Context, c *caller, req textSearch) (documentPage, error) {
+	return c.listStored(ctx, folder.Baseline, req)
+}
+
+func (c *caller) listStored(ctx context.Context, typ string, req textSearch) (p documentPage, _ error) {
+	all, err := definitions.List(ctx, c.api, typ)
 	found := slices.DeleteFunc(all, func(v fleet.DefinitionView) bool { return !req.matches(v.Name) })
 	found, p.Paging = pageOf(found, req.Page, pageSize)
 	p.Documents = operator.Map(found, func(v fleet.DefinitionView) documentRow {

@@ -9,7 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"fleet/node/fleet"
+	"fleet/node/operator/condition"
 	"fleet/node/operator/query"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
@@ -19,6 +22,7 @@ import (
 var hostRoutes = slices.Concat(hostEditRoutes, []Route{
 	read("host.find", lookUpHost),
 	read("host.summary", summarizeHost),
+	action("host.collect", collectInventory),
 	read("host.reports", listHostReports),
 	read("host.inventory", getHostInventory),
 	read("host.changes", listHostChanges),
@@ -117,39 +121,61 @@ func listHostReports(ctx context.Context, c *caller, req hostRef) ([]query.Repor
 
 type hostSummary struct {
 	Inventory hostInventory
-	Captured  fleet.Instant // capture time of the oldest table
-	Sessions  string        // the session policy
+	Captured  map[string]fleet.Instant // by table; it lacks those that the host has never reported
+	Problems  []condition.Problem
+	Sessions  string // the session policy
 }
 
-func summarizeHost(ctx context.Context, c *caller, req hostRef) (s hostSummary, err error) {
-	tables := []string{"instance", "system", "kernel", "disk", "mount"}
-	s.Inventory, err = c.hostInventory(ctx, req.ID, tables...)
-	if err != nil {
-		return s, err
-	}
+var summaryTables = []string{"instance", "system", "kernel", "disk", "mount", "service"}
 
-	s.Captured, err = c.oldestCapture(ctx, req.ID, tables)
-	s.Sessions = sessions.PolicyOf(ctx, c.api, req.ID).String()
+func summarizeHost(ctx context.Context, c *caller, req hostRef) (s hostSummary, _ error) {
+	reads, readCtx := errgroup.WithContext(ctx)
+	reads.Go(func() (err error) {
+		s.Inventory, err = c.hostInventory(readCtx, req.ID, summaryTables...)
+		return err
+	})
+	reads.Go(func() (err error) {
+		s.Captured, err = c.captureTimes(readCtx, req.ID)
+		return err
+	})
+	reads.Go(func() (err error) {
+		s.Problems, err = condition.ProblemsOf(readCtx, c.api, req.ID)
+		return err
+	})
+	reads.Go(func() error {
+		s.Sessions = sessions.PolicyOf(readCtx, c.api, req.ID).String()
+		return nil
+	})
+
+	err := reads.Wait()
 	return s, err
 }
 
-// oldestCapture returns when a host captured the oldest of some tables, or 0 if it has reported none.
-func (c *caller) oldestCapture(ctx context.Context, id fleet.NodeID, tables []string) (fleet.Instant, error) {
+// captureTimes returns when a host captured each table that it has reported.
+func (c *caller) captureTimes(ctx context.Context, id fleet.NodeID) (map[string]fleet.Instant, error) {
 	reports, err := query.Reports(ctx, c.api, id)
-	if err != nil {
-		return 0, err
-	}
-
-	var oldest fleet.Instant
+	times := map[string]fleet.Instant{}
 	for _, r := range reports {
-		if !slices.Contains(tables, r.Table) || r.Captured == 0 {
-			continue
-		}
-		if oldest == 0 || r.Captured < oldest {
-			oldest = r.Captured
+		if r.Captured != 0 {
+			times[r.Table] = r.Captured
 		}
 	}
-	return oldest, nil
+	return times, err
+}
+
+// collectInventory makes a host report its inventory now.
+func collectInventory(ctx context.Context, c *caller, req hostRef) (none, error) {
+	defer c.conditions.invalidate()
+	result, err := query.Collect(ctx, c.api, []fleet.NodeView{{InstanceId: req.ID}})
+	if err != nil {
+		return none{}, err
+	}
+	for _, n := range result.Nodes {
+		if n.Problem != "" {
+			return none{}, fleet.Errorf(fleet.Unavailable, "%s", n.Problem)
+		}
+	}
+	return none{}, nil
 }
 
 // listWarningTitles returns the title of each warning by its code, which is all that a host reports.

@@ -1,6 +1,6 @@
 package console
 
-// Labeling and removing a host.
+// Labeling hosts, and removing one.
 
 import (
 	"context"
@@ -10,12 +10,13 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/standing"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
 
 var hostEditRoutes = slices.Concat(
 	[]Route{
-		action("host.label", labelHost),
+		action("host.label", labelHosts),
 		action("host.label.preview", previewLabels),
 	},
 	actionWithPreview("host.remove", removeHost),
@@ -24,44 +25,56 @@ var hostEditRoutes = slices.Concat(
 // A labelChange has only the labels that the user edited, so that it does not undo what someone
 // else changed in the meantime.
 type labelChange struct {
-	ID     fleet.NodeID
+	Node   string // a node set
 	Set    []ssm.Tag
 	Remove []string
 }
 
-// resolve validates the new labels, and returns the host with its current ones.
-func (change labelChange) resolve(ctx context.Context, c *caller) (*fleet.NodeView, error) {
+// resolve validates the new labels, and returns the hosts with their current ones.
+func (change labelChange) resolve(ctx context.Context, c *caller) (*targets.Selection, error) {
 	for _, label := range change.Set {
 		if err := fleet.CheckLabel(label.Key, label.Value); err != nil {
 			return nil, err
 		}
 	}
 
-	const brief = false
-	return targets.One(ctx, c.api, string(change.ID), brief)
+	need := policy.Request{Operation: policy.AddTags}
+	if len(change.Set) == 0 {
+		need.Operation = policy.RemoveTags
+	}
+	return c.resolve(ctx, selection{Node: change.Node}, need)
 }
 
 func previewLabels(ctx context.Context, c *caller, change labelChange) (outcome, error) {
-	host, err := change.resolve(ctx, c)
+	hosts, err := change.resolve(ctx, c)
 	if err != nil {
 		return outcome{}, err
 	}
 
 	consequences, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) error {
-		return targets.ProposeLabels(ctx, c.api, []fleet.NodeView{*host}, change.Set, change.Remove)
+		return targets.ProposeLabels(ctx, c.api, hosts.Nodes, change.Set, change.Remove)
 	})
-	return outcome{Warnings: consequences}, err
+	return outcome{Notes: hosts.Notes, Warnings: consequences}, err
 }
 
-func labelHost(ctx context.Context, c *caller, change labelChange) (outcome, error) {
-	host, err := change.resolve(ctx, c)
+func labelHosts(ctx context.Context, c *caller, change labelChange) (outcome, error) {
+	hosts, err := change.resolve(ctx, c)
 	if err != nil {
 		return outcome{}, err
 	}
 
 	defer c.hosts.invalidate()
-	_, err = targets.ChangeLabels(ctx, c.api, *host, change.Set, change.Remove)
-	return outcome{}, err
+	for i, n := range hosts.Nodes {
+		_, err := targets.ChangeLabels(ctx, c.api, n, change.Set, change.Remove)
+		if err != nil && i > 0 {
+			const text = "only %d of %d hosts were labeled, because %s failed: %w"
+			err = fleet.Errorf(fleet.KindOf(err), text, i, len(hosts.Nodes), n.Name, err).WithHint("%s", fleet.HintOf(err))
+		}
+		if err != nil {
+			return outcome{}, err
+		}
+	}
+	return outcome{Notes: hosts.Notes}, nil
 }
 
 func removeHost(ctx context.Context, c *caller, req hostRef) (outcome, error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/fleet"
@@ -14,6 +15,7 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/warning"
 )
 
 // Each data source of the overview has its own route, so that one failure does not affect the others.
@@ -245,7 +247,23 @@ func overviewReadAttention(ctx context.Context, c *caller, _ none) (overviewAtte
 	items := operator.Map(r.Items, func(item attention.Item) overviewItem {
 		hosts := hostSetOf(item.Hosts, overviewMaxSet)
 		item.Hosts = nil
-		return overviewItem{Item: item, Hosts: hosts}
+		return overviewItem{Item: withShortTitle(item), Hosts: hosts}
 	})
 	return overviewAttention{Items: items, Unchecked: r.Unchecked, Hidden: r.Hidden, Silenced: r.Silenced}, nil
+}
+
+// withShortTitle gives the item of a warning the title of its code. The message, which can be a long
+// error, becomes the detail.
+func withShortTitle(item attention.Item) attention.Item {
+	if item.Kind != attention.StatusWarning {
+		return item
+	}
+
+	kind, known := warning.Of(item.WarningCode)
+	if !known {
+		kind.Title = "A warning from a newer release"
+	}
+	item.Detail = strings.TrimSuffix(item.Title, ": "+kind.Title) // some messages have only hosts and this title
+	item.Title = kind.Title
+	return item
 }

@@ -16,6 +16,8 @@ import (
 )
 
 var patchRoutes = []Route{
+	read("patch.overview", summarizePatches),
+	read("patch.baselines", listBaselines),
 	read("patch.hosts", listPatchHosts),
 	read("patch.missing", listMissingPatches),
 	read("patch.host", showPatchHost),
@@ -213,6 +215,7 @@ type patchHostRequest struct{ Host string }
 type patchHostDetail struct {
 	Host    patchHost
 	Patches []patchRow
+	Trouble *patchGroup `json:",omitempty"` // the most urgent reason why it is not compliant
 }
 
 func showPatchHost(ctx context.Context, c *caller, req patchHostRequest) (patchHostDetail, error) {
@@ -226,8 +229,10 @@ func showPatchHost(ctx context.Context, c *caller, req patchHostRequest) (patchH
 		return patchHostDetail{}, err
 	}
 
-	return patchHostDetail{
-		Host:    newPatchHost(status.Hosts[node.InstanceId]),
-		Patches: operator.Map(status.Listed(), newPatchRow),
-	}, nil
+	host := status.Hosts[node.InstanceId]
+	detail := patchHostDetail{Host: newPatchHost(host), Patches: operator.Map(status.Listed(), newPatchRow)}
+	if host.Verdict() != patching.Compliant {
+		detail.Trouble = new(patchGroupOf(host.Trouble(), status.AsOf()))
+	}
+	return detail, nil
 }

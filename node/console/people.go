@@ -12,7 +12,6 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/providers"
-	"fleet/node/operator/standing"
 	"fleet/node/spec/policy"
 )
 
@@ -27,9 +26,10 @@ var peopleRoutes = slices.Concat(
 		action("people.add", addOperator),
 		action("people.remove", removeOperator),
 		action("people.remove.preview", previewRemoval),
+		action("people.revoke", revokeLease),
+		action("people.revoke.preview", previewRevocation),
 	},
 	actionWithPreview("people.setRoles", setOperatorRoles),
-	actionWithPreview("people.revoke", revokeLease),
 	memberRoutes,
 )
 
@@ -204,51 +204,3 @@ func setOperatorRoles(ctx context.Context, c *caller, req operatorRoles) (outcom
 }
 
 // previewRemoval warns about the work that would be affected if an operator were removed.
-func previewRemoval(ctx context.Context, c *caller, req definitionName) (outcome, error) {
-	name := fleet.OperatorName(req.Name)
-
-	// A rehearsal is a dry run, which shows whether the voters would accept the removal. Its list of
-	// side effects omits paused work, so it is discarded, and a full list is built below.
-	var dryRun outcome
-	_, err := standing.Rehearse(ctx, c.api, func(ctx context.Context) (err error) {
-		dryRun, err = removeOperator(ctx, c, req)
-		return err
-	})
-	if err != nil {
-		return outcome{}, err
-	}
-
-	dependents, err := access.Dependents(ctx, c.api, name)
-	if err != nil {
-		return outcome{}, err
-	}
-	direct := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
-	indirect, err := standing.IndirectEffects(ctx, c.api, []fleet.OperatorName{name}, direct)
-	if err != nil {
-		return outcome{}, err
-	}
-
-	warnings := slices.Concat(
-		operator.Map(dependents, access.Dependent.Warning),
-		standing.SideEffects(indirect),
-		dryRun.Warnings,
-	)
-	return outcome{Warnings: warnings}, nil
-}
-
-func removeOperator(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
-	names := []fleet.OperatorName{fleet.OperatorName(req.Name)}
-	warnOfOpenCommands := func(removed fleet.OperatorName) {
-		o.Warnings = access.OpenCommands(ctx, c.api, removed)
-	}
-	err := access.Remove(ctx, c.api, names, o.note, warnOfOpenCommands)
-	return o, err
-}
-
-func revokeLease(ctx context.Context, c *caller, req definitionName) (o outcome, _ error) {
-	if req.Name == "" { // it would match every lease
-		return o, operator.Usagef("a name is required")
-	}
-	err := access.RevokeLease(ctx, c.api, req.Name, o.note)
-	return o, err
-}

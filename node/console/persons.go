@@ -103,7 +103,7 @@ func (s *Server) watch(in *session, lease *time.Ticker) {
 		case <-lease.C:
 			s.checkLease(in.ctx, in)
 		case <-idle.C:
-			in.person.user.hosts.dropOutdated()
+			in.person.user.dropOutdated()
 		}
 
 		sinceInput := s.logins.timeout - s.logins.timeUntilExpiry(in)

@@ -21,6 +21,7 @@ func Routes() []Route {
 		terminalRoutes, sessionRoutes, runRoutes, commandRoutes, patchRoutes, windowRoutes,
 		associationRoutes, runbookRoutes, runbookRunRoutes, approvalRoutes, parameterRoutes, auditRoutes,
 		accessRoutes, peopleRoutes, activationRoutes, draftRoutes, securityRoutes, softwareRoutes, patchReportRoutes,
+		searchRoutes,
 	)
 }
 
@@ -77,6 +78,7 @@ func withoutLease(routes ...Route) []Route {
 type outcome struct {
 	Notes    []string
 	Warnings []fleet.Warning
+	Ends     *endings `json:",omitempty"` // only in the preview of a revocation
 }
 
 func (o *outcome) note(text string) { o.Notes = append(o.Notes, text) }

@@ -19,14 +19,16 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// A runForm holds the arguments of "fleet run". If Again is set, it holds those of "fleet
-// command rerun".
+// A runForm holds the arguments of "fleet run". If Reboot or Again is set, it holds those of "fleet
+// reboot" or "fleet command rerun".
 type runForm struct {
 	Hosts                                          *selection // nil if none are selected yet
 	Script                                         string
 	Document                                       string   // NAME or NAME:VERSION; it replaces Script
 	Parameters                                     []string // KEY=VALUE
 	User, Timeout, Concurrency, MaxErrors, Comment string
+
+	Reboot bool // it replaces Script and Document
 
 	Again  fleet.CommandID // the command to rerun
 	Failed bool            // as its flag --failed
@@ -125,7 +127,11 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPur
 	}
 
 	p.command = command
-	bindNotes, err := command.Bind(ctx, c.api, hosts)
+	bind := command.Bind
+	if f.Reboot {
+		bind = command.BindReboot
+	}
+	bindNotes, err := bind(ctx, c.api, hosts)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -186,7 +192,11 @@ func (p *runPlan) build(ctx context.Context, c *caller, f runForm) (*run.Command
 		p.setFieldError("MaxErrors", run.CheckMaxErrors(f.MaxErrors))
 	}
 
-	if f.Document == "" {
+	switch {
+	case f.Reboot:
+		const defaultTimeout = 0
+		return run.Reboot(defaultTimeout, options)
+	case f.Document == "":
 		return p.buildScript(f, options)
 	}
 	return p.buildDocument(ctx, c, f, options)

@@ -21,6 +21,7 @@ var securityRoutes = []Route{
 	read("cves.show", showVulnerability),
 	read("hardening.hosts", listHardeningScans),
 	read("hardening.rules", listHardeningRules),
+	read("hardening.files", listHardeningFiles),
 }
 
 // exposureBasis describes how complete and how current a list of vulnerabilities is.
@@ -197,4 +198,17 @@ func listHardeningRules(ctx context.Context, c *caller, req hardeningRuleSearch)
 	rows := slices.DeleteFunc(query.Texts(found), func(row []string) bool { return !req.matches(row...) })
 	r.Rows, r.Paging = pageOf(rows, req.Page, pageSize)
 	return r, nil
+}
+
+// A hardeningFile is stored SCAP content, or a tailoring file.
+type hardeningFile struct {
+	Name     string
+	Profiles []string
+}
+
+func listHardeningFiles(ctx context.Context, c *caller, _ none) ([]hardeningFile, error) {
+	all, err := hardening.Contents(ctx, c.api)
+	return operator.Map(first(all, maxDefinitions), func(file hardening.Content) hardeningFile {
+		return hardeningFile{file.Name, file.Profiles}
+	}), err
 }

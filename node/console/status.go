@@ -56,15 +56,15 @@ func getStatus(ctx context.Context, c *caller, req struct{ Lease fleet.OperatorN
 	if c.login != nil {
 		s.Until = c.login.expiry().Unix()
 	}
-	c.noQuorum.Store(s.NoQuorum)
 
 	// A user who cannot read the fleet's status may still have other permissions.
 	if err == nil || fleet.KindOf(err) == fleet.Denied {
 		s.Access, err = c.accessWith(ctx, req.Lease)
 		if err != nil {
-			s.Problem = problemOf(err)
+			s.NoQuorum, s.Problem = lacksQuorum(err), problemOf(err)
 		}
 	}
+	c.noQuorum.Store(s.NoQuorum)
 	return s, nil
 }
 

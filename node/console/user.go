@@ -18,9 +18,12 @@ const (
 
 // A user is the operator for whom the console acts: their clients and cached data.
 type user struct {
-	cfg   Config
-	live  *client.Client
-	hosts hostCache
+	cfg  Config
+	live *client.Client
+
+	hosts      cache[[]fleet.NodeView]
+	conditions cache[hostConditions]
+	named      cache[searchIndex]
 
 	// An approved access request yields a lease: a temporary credential with other permissions. Each
 	// lease gets a user of its own, so that it shares no clients or cached hosts with this one.
@@ -63,10 +66,19 @@ func newUser(ctx context.Context, cfg Config) (*user, error) {
 func (u *user) close() {
 	u.stopPreload()
 	u.hosts.close()
+	u.conditions.close()
+	u.named.close()
 	for _, held := range u.holders.Range {
 		held.(*user).close()
 	}
 	u.closeIdle()
+}
+
+// dropOutdated frees the cached data that would no longer be used.
+func (u *user) dropOutdated() {
+	u.hosts.dropOutdated()
+	u.conditions.dropOutdated()
+	u.named.dropOutdated()
 }
 
 // closeIdle closes the connections that no request is using. That is all that Client.Close does, so
@@ -74,7 +86,7 @@ func (u *user) close() {
 func (u *user) closeIdle() {
 	u.live.Close()
 	for _, held := range u.holders.Range {
-		held.(*user).hosts.dropOutdated()
+		held.(*user).dropOutdated()
 		held.(*user).closeIdle()
 	}
 	for api := range u.streaming.Range {

@@ -116,3 +116,48 @@ func TestConsoleTeam(t *testing.T) {
 		h.Sh(`dpkg-query -W -f '${Version} ' lab-plain lab-secure`).OK().Has(`^1\.1 1\.1 $`)
 	}
 }
+
+// TestConsoleMorning finds and fixes what needs attention in Chromium
+// (node/console/web/e2e/lab/morning.spec.ts), and then asks dpkg and the kernel what changed.
+func TestConsoleMorning(t *testing.T) {
+	t.Parallel()
+	web := requireBrowser(t)
+	p := newPatchesWithDisk(t, 1<<30, 5, 1, "lab-secure") // agents warn about a smaller one
+	patched, withDVD, withFullDisk, withFailedService, awaitingReboot := p.hosts[0], p.hosts[1], p.hosts[2], p.hosts[3], p.hosts[4]
+	p.publish("updates")
+	p.desk.WriteFile("/root/servers.yaml", `kind: baseline
+OperatingSystem: DEBIAN
+DefaultBaseline: true
+ApprovalRules: [{Name: lab-secure, ComplianceLevel: CRITICAL}]
+`)
+	p.desk.Fleet("baseline", "put", "/root/servers.yaml").OK()
+	p.desk.Fleet("node", "label", "host[3-5]", "role=db").OK()
+	p.desk.Fleet("node", "label", "host2", "role=web").OK()
+
+	// The inventory omits the file systems that the kernel marks "nodev", and a lab host has no others.
+	const mountFullDisk = `set -e
+		sed 's/^nodev\ttmpfs/\ttmpfs/' /proc/filesystems >/root/filesystems; mount --bind /root/filesystems /proc/filesystems
+		mkdir -p /srv/data; mount -t tmpfs -o size=1m data /srv/data; head -c 1m /dev/zero >/srv/data/dump`
+	withFullDisk.Sh(mountFullDisk).OK()
+	withDVD.Sh(mountFullDisk + "; mount -o remount,ro /srv/data").OK()
+	withFailedService.Sh("! systemd-run --wait --unit export false").OK()
+	for _, h := range []*lab.Host{patched, awaitingReboot} {
+		h.Sh("apt-get -q update && apt-get -qy install lab-secure").OK()
+	}
+	awaitingReboot.Sh("touch /run/reboot-required").OK()
+	p.desk.Sh("fleet patch scan && fleet inventory collect").OK()
+
+	boots := map[*lab.Host]string{}
+	for _, h := range p.hosts {
+		boots[h] = h.ReadFile(bootID)
+	}
+
+	p.runSpec(web, p.desk, t.TempDir(), "morning")
+
+	for _, h := range p.hosts {
+		h.Sh(`dpkg --audit; dpkg-query -W -f '${Version}' lab-secure`).OK().Has(`\A1\.1\z`)
+		if rebooted := h.ReadFile(bootID) != boots[h]; rebooted != (h == awaitingReboot) {
+			t.Errorf("%s rebooted: %t", h.Name(), rebooted)
+		}
+	}
+}

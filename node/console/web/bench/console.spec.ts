@@ -1,5 +1,6 @@
 // The console's benchmark: make bench-console. It checks what the pages show, but not their speed.
 import { type Browser, expect, type Page, test } from "@playwright/test";
+import { openPage } from "../e2e/test";
 import { type Host, type LargeFleet, withLargeFleet } from "./largefleet";
 import { type Paint, paintAfter, watchPaints } from "./paint";
 
@@ -62,6 +63,8 @@ async function withConsole(
 async function measureHosts(page: Page, first: Paint, { hosts }: LargeFleet): Promise<void> {
   expectHosts(first, hosts);
   record("first rows, console just started", first.ms, 1000);
+  await expect(page.locator("tbody .pending")).toHaveCount(0);
+  record("their conditions, console just started", await page.evaluate(() => performance.now()));
   const warm = await paintAfter(page, page.reload({ waitUntil: "commit" }));
   expectHosts(warm, hosts);
   record("first rows, console running", warm.ms, 1000);
@@ -77,10 +80,16 @@ async function measureHosts(page: Page, first: Paint, { hosts }: LargeFleet): Pr
     record(`search by ${kind}, last key`, paint.ms, 100);
   }
   await page.getByRole("searchbox").clear();
-  expectHosts(
-    await paintAfter(page, page.getByRole("button", { name: /^Connection lost/ }).click()),
-    hosts.filter((h) => h.facts.includes("offline=true")),
-  );
+
+  const offline = hosts.filter((h) => h.facts.includes("offline=true"));
+  const filtered = await paintAfter(page, page.getByRole("button", { name: /^Problems \d/ }).click());
+  expectHosts(filtered, offline); // the simulated hosts have no other problems
+  record("filter by condition", filtered.ms, 100);
+
+  await paintAfter(page, page.getByRole("button", { name: "All", exact: true }).click());
+  const sorted = await paintAfter(page, page.getByRole("button", { name: "Problems", exact: true }).click());
+  expect(sorted.rows.slice(0, offline.length)).toEqual(offline.slice(0, 50).map((h) => h.name));
+  record("sort by condition", sorted.ms, 100);
 }
 
 /** Visits every page without a reload or a forced garbage collection. */
@@ -100,9 +109,9 @@ async function measurePages(page: Page, first: Paint): Promise<void> {
     heap = Math.max(heap, used.usedSize + used.embedderHeapUsedSize + used.backingStorageSize);
     if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/large-${name}.png` });
   };
-  for (const link of (await page.getByRole("navigation", { name: "Main" }).getByRole("link").all()).reverse()) {
-    const name = (await link.innerText()).toLowerCase();
-    await visit(name, link.click());
+  for (const title of (await page.locator("nav[aria-label=Main] a").allTextContents()).reverse()) {
+    const name = title.toLowerCase();
+    await visit(name, openPage(page, title));
     if (name === "hosts") await visit("one host", page.locator("main tbody a").first().click());
   }
   record("largest page heap (JavaScript, DOM and buffers)", heap / 1e6, 150, "MB");

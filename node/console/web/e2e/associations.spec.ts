@@ -57,7 +57,7 @@ ${await idOf("node18")}) echo "would change: /srv/motd";; esac`;
 
     const { url } = await logInAs(await admin.operator(name, `--may Read,SignalExecution --label role=web --prefix ${name}`));
     await page.goto(`${url}/associations/${name}`);
-    await expect(page.getByText("No hosts that you can read have this association")).toBeVisible();
+    await expect(page.getByText("This association has no hosts that you can read")).toBeVisible();
     await page.getByRole("button", { name: "Run now" }).click();
     await expect(dialog.getByText("Other hosts may be affected too")).toContainText("role=web");
     expect(await admin.run(`fleet audit ls --kind denial --operator ${name} -o name`)).toBe("");

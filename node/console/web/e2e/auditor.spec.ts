@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { Locator, Page } from "@playwright/test";
 import { Shell } from "./fleet";
 import { connect, enter, line } from "./terminal";
-import { button, confirm, expect, field, inspect, markup, rows, test, unique } from "./test";
+import { button, confirm, expect, field, inspect, markup, openPage, rows, test, unique } from "./test";
 
 const phone = { width: 390, height: 800 };
 const desktop = { width: 1360, height: 860 };
@@ -19,8 +19,6 @@ async function expectOnPhone(page: Page, ...parts: Locator[]): Promise<void> {
   for (const part of parts) await expect(part).toBeInViewport();
   await page.setViewportSize(desktop);
 }
-
-const open = (page: Page, name: string) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name }).click();
 
 test("an auditor finds who was root on a host, who approved it and what they typed", async ({ page, admin, logInAs }) => {
   const [user, role, auditor] = [unique("kim"), unique("root"), unique("auditor")];
@@ -71,7 +69,7 @@ test("an auditor finds who was root on a host, who approved it and what they typ
   const lineWith = (hasText: string) => rows(page, "Audit trail").filter({ hasText });
 
   await test.step("who was root", async () => {
-    await open(page, "Audit");
+    await openPage(page, "Audit");
     await field(page, "Host").fill("node05");
     await field(page, "Account").fill("root");
     await field(page, "Since").fill("7d");
@@ -103,13 +101,13 @@ test("an auditor finds who was root on a host, who approved it and what they typ
     await expect(rows(page, "Audit trail")).toContainText([session, command, approval, `${person} requested root on role=web`]);
     await expect(page.getByText("request not found")).toHaveCount(0);
 
-    await open(page, "Approvals");
+    await openPage(page, "Approvals");
     await expect(rows(page, "History").filter({ hasText: person })).toContainText("Approved");
     expect(await downloaded(page, button(page, "CSV").last())).toContain(`${person},${role},root on role=web,2h,`);
   });
 
   await test.step("a signed export", async () => {
-    await open(page, "Audit");
+    await openPage(page, "Audit");
     await button(page, "Signed export").click();
     const dialog = page.getByRole("dialog");
     await field(dialog, "Since").fill("1h");
@@ -125,7 +123,7 @@ test("an auditor finds who was root on a host, who approved it and what they typ
   });
 
   await test.step("what they typed", async () => {
-    await open(page, "Sessions");
+    await openPage(page, "Sessions");
     await field(page, "Person").fill(user.toUpperCase());
     await button(page, "Filter").click();
     await expect(rows(page, "Sessions")).toHaveCount(1);

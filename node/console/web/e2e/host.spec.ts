@@ -6,6 +6,7 @@ import { expect, inspect, markup, shownCommand, test, unique } from "./test";
 
 const fact = (page: Page, name: string) =>
   page.locator(".facts > div", { has: page.locator(`dt:text-is("${name}")`) }).locator("dd");
+const reading = (page: Page, title: string) => page.getByRole("region", { name: title, exact: true }).locator("> b");
 const tab = (page: Page, name: string) => page.getByRole("navigation", { name: "Host" }).getByRole("link", { name });
 
 test("a host's summary and inventory match the commands that they show", async ({ page, admin }) => {
@@ -16,7 +17,9 @@ test("a host's summary and inventory match the commands that they show", async (
   await expect(fact(page, "Address")).toHaveText(host.Address);
   await expect(fact(page, "Labels")).toHaveText("env=prodrole=web");
   await expect(fact(page, "Kernel")).toHaveText(await admin.run("uname -r"));
-  await expect(fact(page, "Uptime")).toHaveText(/^\d+[smhd]$/);
+  await expect(reading(page, "Uptime")).toHaveText(/^\d+[smhd]$/);
+  await expect(reading(page, "Memory")).toHaveText(/^[\d.]+ [MGT]iB$/);
+  await expect(reading(page, "Patches")).toHaveText("Unknown");
   await expect(page.locator(".page-head").getByRole("link", { name: "Run" })).toHaveAttribute(
     "href",
     `/run?node=${host.InstanceId}`,
@@ -58,6 +61,20 @@ test("a host's summary and inventory match the commands that they show", async (
   await expect(page.getByLabel("Host", { exact: true })).toHaveValue(host.InstanceId);
 });
 
+test("recent activity has a command's result on this host, not that of all its hosts", async ({ page, admin }) => {
+  const failing = (await admin.run("fleet node ls --search node08 -o name")).trim();
+  const comment = unique("check");
+  await admin.run(`fleet run node07,node08 --comment ${comment} -- 'test $FLEET_NODE_ID != ${failing}' || [ $? = 2 ]`);
+
+  for (const [host, status] of [
+    ["node07", "Success"],
+    ["node08", "Failed"],
+  ]) {
+    await page.goto(`/hosts/${host}`);
+    await expect(page.getByRole("row", { name: comment }).locator(".status")).toHaveText(`${status}`);
+  }
+});
+
 test("an offline host has no uptime, and warnings have a remedy", async ({ page }) => {
   // One host of "fleet dev" cannot be stopped, so this changes the answer.
   await page.route("**/api/host.find", async (route) => {
@@ -68,7 +85,8 @@ test("an offline host has no uptime, and warnings have a remedy", async ({ page 
   await page.goto("/hosts/node06");
   await expect(page.getByText("This host is offline")).toBeVisible();
   await expect(page.getByRole("status").filter({ hasText: "clock is wrong" })).toContainText("run fleet status on the host");
-  await expect(fact(page, "Uptime")).toHaveText("unknown");
+  await expect(reading(page, "Uptime")).toHaveText("Unknown");
+  await expect(page.locator(".host-tile.good")).toHaveCount(0);
   await inspect(page, "host-offline");
   await page.unrouteAll({ behavior: "ignoreErrors" });
 });

@@ -1,4 +1,4 @@
-import { expect, inspect, shownCommand, test } from "./test";
+import { button, expect, field, inspect, shownCommand, test, unique } from "./test";
 
 test("search finds the same hosts as the command that it shows", async ({ page, admin }) => {
   const names = page.locator("tbody td:first-child");
@@ -25,6 +25,39 @@ test("search finds the same hosts as the command that it shows", async ({ page, 
   await page.getByRole("searchbox").fill("node[01-");
   await expect(page.getByRole("alert")).toContainText("Invalid input");
   await page.getByRole("searchbox").fill("nothing");
+  await expect(page.getByText("No hosts match")).toBeVisible();
+});
+
+test("rows are sorted, selected and labeled, and a changed filter clears the selection", async ({ page, admin }) => {
+  const key = unique("wave");
+  const names = page.locator("tbody td:first-child");
+  const selection = page.getByRole("region", { name: "Selected hosts" });
+  await page.goto("/hosts?q=role=db");
+  await field(page, "Select node16").check();
+  await button(page, "Name").click();
+  await expect(names).toHaveText(["node20", "node19", "node18", "node17", "node16"]);
+  await field(page, "Select node19").check();
+  await expect(selection.getByRole("link", { name: "Run" })).toHaveAttribute("href", "/run?node=node16%2Cnode19");
+  await inspect(page, "hosts-selected");
+
+  await button(selection, "Label").click();
+  const dialog = page.getByRole("dialog");
+  await field(dialog, "Set").fill(` ${key} = 1 \n`);
+  await field(dialog, "Remove").fill(key);
+  await expect(dialog).toContainText("cannot be both set and removed");
+  await field(dialog, "Remove").clear();
+  await expect(dialog.locator(".targets")).toHaveText("2 hosts node[16,19]");
+  await inspect(page, "hosts-label");
+  await button(dialog, "Save").click();
+  await expect(page.getByRole("link", { name: `${key}=1` })).toHaveCount(2);
+  expect(await admin.run(`fleet node ls --label ${key}=1 | cut -d ' ' -f 1`)).toBe("NAME\nnode16\nnode19\n");
+  await admin.run(`fleet node label node16,node19 ${key}-`);
+
+  await button(selection, "Select all 5").click();
+  await expect(selection.getByRole("link", { name: "Patch" })).toHaveAttribute("href", "/patching/plan?node=node%5B16-20%5D");
+  await button(page, "Patches unknown 5").click();
+  await expect(selection).toHaveCount(0);
+  await button(page, "Critical patches 0").click();
   await expect(page.getByText("No hosts match")).toBeVisible();
 });
 

@@ -205,15 +205,17 @@ test("the map draws 10,000 hosts, past days are read once, and all clear needs e
   await map.click({ position: { x: 20, y: 2 } });
   await expect(page).toHaveURL(`/hosts/${IDs[3]}`);
 
-  const item = (Kind: string, Level: string, Title: string, set: string, Remedy = "") => ({
-    Item: { Kind, Level, Title, Remedy },
+  const refused = "notification mail has been failing since 09:00: dial tcp [::1]:2525: connection refused";
+  const item = (Kind: string, Level: string, Title: string, set: string, Remedy = "", Detail = "") => ({
+    Item: { Kind, Level, Title, Remedy, Detail, WarningCode: Remedy.includes("notify") ? "NotificationFailing" : "" },
     Hosts: { Set: set },
   });
   attention = {
     Items: [
       item("HostsOffline", "severe", "2 hosts offline", "web[7-8]", "run on the host: fleet doctor"),
       item("CriticalPatches", "severe", "104 hosts missing critical patches", ""),
-      item("StatusWarning", "severe", "web9: The disk is full", "", "run fleet status on the host for details"),
+      item("StatusWarning", "severe", "The disk is full", "", "run fleet status on the host for details", "web9"),
+      item("StatusWarning", "warning", "A notification is failing", "", "fleet notify show mail", refused),
       item("RebootNeeded", "warning", "1 host waiting for a reboot", "web5"),
     ],
   };
@@ -222,7 +224,8 @@ test("the map draws 10,000 hosts, past days are read once, and all clear needs e
   await expect(page.locator(".attention li")).toHaveText([
     /^2 hosts offline web\[7-8\].*fleet doctor/,
     /^104 hosts missing critical patches.*Install them$/,
-    /^web9: The disk is full.*fleet status/,
+    "The disk is full web9 Run fleet status on the host for details",
+    `A notification is failing ${refused} Open the notifications`,
     /^1 host waiting for a reboot web5 Patch and reboot$/,
   ]);
   await card(page, "Patch trend").scrollIntoViewIfNeeded();

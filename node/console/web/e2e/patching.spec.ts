@@ -1,6 +1,6 @@
 // Every host of the shared fleet is this machine, so nothing here may scan or install.
 // lab/patching.spec.ts does that.
-import { expect, inspect, markup, shownCommand, test, unique } from "./test";
+import { button, confirm, expect, field, inspect, markup, shownCommand, test, unique } from "./test";
 
 test("hosts that were never scanned are unknown", async ({ page, admin }) => {
   const rows = page.locator("tbody tr");
@@ -8,6 +8,9 @@ test("hosts that were never scanned are unknown", async ({ page, admin }) => {
   await expect(rows).toHaveCount(20);
   await expect(rows.first()).toHaveText(/^node01Unknown–+unknown: never scanned$/);
   await expect(page.getByRole("button", { name: "Unknown 20" })).toBeVisible();
+  await expect(page.getByRole("region", { name: "Summary" })).toHaveText(
+    "0 of 20 hosts are patchednode[01-20]Unknownnever scanned",
+  );
   await inspect(page, "patching");
 
   await page.getByRole("searchbox").fill("role=control");
@@ -49,6 +52,29 @@ test("a link fills in a plan and sends nothing", async ({ page, admin }) => {
   await page.goto("/patching/scan");
   await expect(page.getByRole("button", { name: "Scan" })).toBeDisabled();
   expect(await admin.run("fleet patch history -o name")).toBe("");
+});
+
+test("a baseline is created, changed and deleted", async ({ page, admin }) => {
+  const name = unique("servers");
+  await page.goto("/patching/baselines");
+  await expect(page.getByText("No stored baselines", { exact: true })).toBeVisible();
+  await page.getByRole("link", { name: "New baseline" }).click();
+  await field(page, "Name").fill(name);
+  await button(page, "Save").click();
+  await page.getByRole("link", { name: `Edit ${name}` }).click();
+
+  const yaml = page.locator("textarea");
+  const text = await yaml.inputValue();
+  await yaml.fill(text.replace("DEBIAN", "DEBAIN"));
+  await expect(page.getByRole("alert")).toContainText("DEBAIN");
+  await yaml.fill(`${text}RejectedPatches: [nginx]\n`);
+  await button(page, "Save").click();
+  await expect(page.getByRole("heading", { name: "Newest version: 2" })).toBeVisible();
+  expect(await admin.run(await shownCommand(page))).toContain("nginx");
+  await inspect(page, "baseline");
+
+  await confirm(page, `Delete ${name}`, "Delete");
+  expect(await admin.run("fleet baseline ls -o name")).toBe("");
 });
 
 test("an operator sees only the hosts of their roles", async ({ page, admin, logInAs }) => {

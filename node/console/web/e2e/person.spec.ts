@@ -46,6 +46,7 @@ test("a person's page shows their access and activity, and Revoke ends it all", 
 
   await button(manager, `Revoke ${name}`).click();
   await expect(manager.getByRole("dialog")).toContainText("They cannot log in with this key again");
+  await expect(manager.getByRole("dialog").locator("summary")).toHaveText("This ends 1 temporary credential, 1 session");
   await inspect(manager, "person-revoke");
   await button(manager.getByRole("dialog"), "Revoke").click();
   await expect(card(manager, "Access")).toContainText("No, their key was revoked");

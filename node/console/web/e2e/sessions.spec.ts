@@ -62,7 +62,7 @@ test("filters list the same sessions as the command that they show", async ({ pa
 
 test("an open session can be killed and then replayed", async ({ page, admin }) => {
   const { id, pid } = await connect(page, "node14");
-  await enter(page, "clear; ls -l --color /usr; echo größe-$((6*7))");
+  await enter(page, "clear; seq 100; ls -l --color /usr; echo größe-$((6*7))");
   await expect(line(page, "größe-42")).toBeVisible();
   await page.getByRole("link", { name: `Session ${id.slice(0, 8)}` }).click();
   await page.getByRole("button", { name: "Kill session" }).click();
@@ -79,9 +79,17 @@ test("an open session can be killed and then replayed", async ({ page, admin }) 
   await page.getByRole("button", { name: "8×" }).click();
   await expect(line(page, "größe-42")).toBeVisible();
   await expect(page.getByRole("button", { name: "Play", exact: true })).toBeVisible();
+  await expect(line(page, "größe-42"), "the newest line of a tall recording").toBeInViewport();
   await inspect(page, "session");
   const replay = await page.getByText(/^fleet session replay/).innerText();
   expect(await admin.run(`${replay.replace("FILE", "fleet/auditor.key")} --speed 0`)).toContain("größe-42");
+
+  const listed = page.getByRole("link", { name: id.slice(0, 8) });
+  await page.goto("/commands?node=node14");
+  await expect(page.locator("[aria-busy=true]")).toHaveCount(0);
+  await expect(listed).toHaveCount(0);
+  await page.getByLabel("Include sessions").check();
+  await expect(listed).toHaveAttribute("href", `/sessions/${id}`);
 });
 
 test("a transcript shows what was on the screen as text, and can be searched", async ({ page, admin }) => {

@@ -1,3 +1,4 @@
+import { resolve } from "node:path";
 import { button, confirm, expect, field, inspect, rows, shownCommand, test, unique } from "./test";
 
 test("a package's default version is changed, and its installation is prepared", async ({ page, admin }) => {
@@ -37,4 +38,24 @@ test("pages without data claim nothing", async ({ page, admin }) => {
     await admin.run(`${await shownCommand(page)} || [ $? != 64 ]`);
     await inspect(page, `empty${path.replaceAll("/", "-")}`);
   }
+});
+
+test("a hardening scan is started with stored content", async ({ page, admin }) => {
+  const content = `${unique("ds")}.xml`;
+  const sample = resolve(import.meta.dirname, "../../../spec/scap/testdata/ds.xml"); // it reads only files in @DIR@
+  await admin.run(`sed s,@DIR@,$PWD, ${sample} >${content}; fleet hardening content put ${content}`);
+
+  await page.goto("/hardening");
+  await page.getByRole("link", { name: "Scan", exact: true }).click();
+  await field(page, "Content").selectOption(content);
+  await field(page, "Profile").selectOption("Base");
+  await field(page, "Hosts").fill("node09");
+  await expect(page.locator(".targets")).toHaveText("1 host node09");
+  expect(await shownCommand(page)).toBe(`fleet hardening scan --node node09 --content ${content} --profile Base`);
+  await inspect(page, "hardening-scan");
+
+  await button(page, "Scan").click();
+  await expect(page.locator(".page-head .status")).toHaveText("Success");
+  await expect.poll(() => admin.run("fleet hardening ls -o csv")).toMatch(/^node09,base,NON_COMPLIANT,/im);
+  await admin.run(`fleet hardening rm node09 --profile Base; fleet hardening content rm ${content}`);
 });

@@ -216,3 +216,17 @@ test("a link only fills in the form, and a limited operator is offered their acc
   await expect(tabs(page)).toHaveText(["nobody@node16"]);
   await admin.run(`fleet operator rm ${name}; fleet role rm ${name}`);
 });
+
+test("a phone has keys for Tab, Ctrl, Esc and the arrows", async ({ page }) => {
+  await connect(page, "node11");
+  await page.setViewportSize({ width: 390, height: 800 });
+  const press = (name: string) => page.getByRole("group", { name: "Keys" }).getByRole("button", { name }).click();
+
+  // In raw mode, od shows each byte that arrives.
+  await enter(page, "clear; stty raw -echo; echo $((6*7)); head -c 7 | od -An -tx1; stty sane");
+  await expect(line(page, "42")).toBeVisible();
+  for (const key of ["Esc", "Tab", "Up", "Ctrl"]) await press(key);
+  await page.keyboard.type("cc");
+  await expect(screen(page)).toContainText("1b 09 1b 5b 41 03 63");
+  await inspect(page, "terminal-keys");
+});

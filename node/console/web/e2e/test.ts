@@ -74,6 +74,17 @@ export const button = (page: Page | Locator, name: string) => page.getByRole("bu
 export const field = (page: Page | Locator, name: string) => page.getByLabel(name, { exact: true });
 export const rows = (page: Page, table: string) => page.getByRole("region", { name: table, exact: true }).locator("tbody tr");
 
+/** Opens a page from the menu. If it is in a closed group, that group is opened first. */
+export async function openPage(page: Page, name: string): Promise<void> {
+  const menu = page.getByRole("navigation", { name: "Main" });
+  const link = page.getByRole("link", { name: new RegExp(`^${name}\\b`), includeHidden: true }); // a count may follow
+  await menu.locator(link).waitFor({ state: "attached" });
+
+  const closedGroup = menu.locator(".menu-group", { has: link }).getByRole("button", { expanded: false });
+  if (await closedGroup.count()) await closedGroup.click();
+  await menu.locator(link).click();
+}
+
 /** Presses a button, and then the one that confirms its dialog. */
 export async function confirm(page: Page, name: string, verb = name): Promise<void> {
   await button(page, name).click();

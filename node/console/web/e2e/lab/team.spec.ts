@@ -6,7 +6,7 @@ import { type Browser, type Page, test } from "@playwright/test";
 import { type Program, Shell } from "../fleet";
 import { nginx } from "../proxies";
 import { enter, line, ready } from "../terminal";
-import { button, confirm, expect, field, inspect, rows } from "../test";
+import { button, confirm, expect, field, inspect, openPage, rows } from "../test";
 
 const admin = new Shell(process.env.FLEET_E2E_DIR as string);
 const url = "https://localhost:18443";
@@ -55,7 +55,7 @@ for (const [who, user, role, host] of [
 ] as const)
   test(`${who} adds a host, patches it, fixes a CVE and gets root access`, async ({ browser }) => {
     const page = await logIn(browser, user);
-    const open = (name: string) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name }).click();
+    const open = (name: string) => openPage(page, name);
     const follow = (name: string) => page.getByRole("main").getByRole("link", { name }).first().click();
 
     await page.goto("/people/roles");
@@ -112,7 +112,7 @@ for (const [who, user, role, host] of [
     await field(page, "Reason").fill("disk is full");
     await button(page.getByRole("dialog"), "Request").click();
     const approver = await logIn(browser, "erin");
-    await approver.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Approvals" }).click();
+    await openPage(approver, "Approvals");
     await approver.getByRole("row", { name: user }).getByRole("link").first().click();
     await confirm(approver, "Approve");
     await button(page, "Use").click();

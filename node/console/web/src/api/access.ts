@@ -27,3 +27,9 @@ export function useMay(): (...abilities: string[]) => boolean {
   const has = (ability: string) => (ability === "Request" ? known?.Requestable : known?.May?.includes(ability));
   return (...abilities) => (known ? abilities.some(has) : !!status);
 }
+
+/** Returns the words that qualify "No windows" for a user whose roles may hide some. For others, it is empty. */
+export function useLimit(): string {
+  const may = useMay();
+  return may("ReadFleet") ? "" : " that you can read";
+}

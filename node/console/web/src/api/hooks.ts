@@ -1,5 +1,6 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Call, call, type Request, type Result } from "./client";
+import { contact } from "./contact";
 import { Problem } from "./problem";
 
 export interface Query<T> {
@@ -52,6 +53,7 @@ export function useQuery<N extends Call>(
     let abort = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let paused = false; // a poll became due while the tab was hidden
+    let polling = !!every; // false once a result has ended the polls
 
     const stop = () => {
       abort.abort();
@@ -76,14 +78,14 @@ export function useQuery<N extends Call>(
         const [route, body] = JSON.parse(key);
         const data = await call<N>(route, body, signal);
         if (!signal.aborted) setState({ key, data });
-        if (isFinal?.(data)) return;
+        polling = !!every && !isFinal?.(data);
       } catch (e) {
         const problem = Problem.from(e);
         if (!signal.aborted) fail(problem);
-        if (isRejection(problem.kind)) return; // every repetition would add a denial to the audit trail
+        polling = !!every && !isRejection(problem.kind); // every repetition would add a denial to the audit trail
       }
 
-      if (every && !signal.aborted) timer = setTimeout(loadUnlessHidden, every * 1000);
+      if (every && polling && !signal.aborted) timer = setTimeout(loadUnlessHidden, every * 1000);
     };
 
     const loadUnlessHidden = () => {
@@ -103,8 +105,14 @@ export function useQuery<N extends Call>(
     }
     document.addEventListener("visibilitychange", resume);
 
+    // Data from before an outage must not look current until the next poll.
+    const unsubscribe = contact.subscribe((state) => {
+      if (state !== "lost" && polling) loadUnlessHidden();
+    });
+
     return () => {
       stop();
+      unsubscribe();
       reload.current = () => {};
       document.removeEventListener("visibilitychange", resume);
     };

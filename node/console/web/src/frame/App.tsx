@@ -1,8 +1,9 @@
 import "./frame.css";
-import { Menu } from "lucide-preact";
+import { Menu, Search as SearchIcon } from "lucide-preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { LocationProvider, useLocation } from "preact-iso";
 import { usedLease } from "../api/access";
+import { contact } from "../api/contact";
 import { login, shared } from "../api/login";
 import { Problem } from "../api/problem";
 import { zone } from "../api/zone";
@@ -11,6 +12,8 @@ import { useStore } from "../store";
 import { Failure } from "../ui/states";
 import { Banners } from "./Banners";
 import { LoggedOut } from "./LoggedOut";
+import { Outdated } from "./Outdated";
+import { Search, showSearch } from "./Search";
 import { Shortcuts } from "./Shortcuts";
 import { Sidebar } from "./Sidebar";
 import { SignOn } from "./SignOn";
@@ -38,6 +41,7 @@ function Frame() {
   const { path, wasPush } = useLocation() as ReturnType<typeof useLocation> & { wasPush: boolean };
   const lease = useStore(usedLease)?.Name ?? "";
   const status = useStatus(lease);
+  const current = useStore(contact) === "live";
   const timeZone = useStore(zone);
   const [menu, setMenu] = useState(false);
   const main = useRef<HTMLElement>(null);
@@ -65,7 +69,7 @@ function Frame() {
   const viewKey = `${path} ${lease} ${timeZone}`;
 
   return (
-    <div class="frame" data-menu={menu}>
+    <div class="frame" data-menu={menu} data-current={current}>
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
         Skip to content
       </button>
@@ -74,13 +78,18 @@ function Frame() {
           <Menu />
         </button>
         <strong>{status.data?.Fleet ?? "fleet"}</strong>
+        <button type="button" class="icon" aria-label="Search everything" onClick={() => showSearch.set(true)}>
+          <SearchIcon />
+        </button>
       </header>
       <Sidebar status={status} />
       <main ref={main} tabIndex={-1}>
+        <Outdated status={status} />
         <Banners status={status} />
         <View key={viewKey} path={path} />
         <Terminals />
       </main>
+      <Search />
       <Shortcuts />
     </div>
   );

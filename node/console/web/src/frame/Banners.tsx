@@ -12,7 +12,6 @@ import { announcement } from "../ui/outcome";
 import { Failure, Notice, Warnings } from "../ui/states";
 import { date } from "../ui/text";
 import { href } from "../ui/url";
-import { EmergencyAccess } from "./EmergencyAccess";
 import { Renewal, RenewButton } from "./Renewal";
 
 /** The pages whose totals depend on which hosts the user may see. */
@@ -36,16 +35,6 @@ export function Banners({ status: { data, problem, reload } }: { status: Query<S
   return (
     <div class="banners">
       <Failure problem={failure} retry={reload} />
-      {data?.NoQuorum && !problem && (
-        <Notice tone="bad">
-          <strong>No quorum{data.Status && `: ${data.Status.Reachable} of ${data.Status.Voters} voters respond`}</strong>
-          <p>
-            Pages show one voter's copy, which may be outdated. Commands, new shells and changes fail until a majority of the
-            voters is back. <a href="/hosts">Hosts</a> shows which are offline.
-          </p>
-          <EmergencyAccess />
-        </Notice>
-      )}
       <IdleWarning />
       {data?.Until && <ExpiryWarning until={data.Until} />}
       {data?.Until && <Renewal person={data.Operator} until={data.Until} />}

@@ -2,28 +2,32 @@ import { useEffect } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import { Store, useStore } from "../store";
 import { Dialog } from "../ui/forms";
+import { showSearch } from "./Search";
 import { useAreas } from "./views";
 
 export const showShortcuts = new Store(false);
 
 const general = [
-  { keys: "/", what: "Search" },
+  { keys: "Ctrl K", what: "Search everything" },
+  { keys: "/", what: "Search this page" },
   { keys: "↓ ↑", what: "Move between rows" },
   { keys: "?", what: "Show this list" },
 ];
 
-const searchBox = () => document.querySelector<HTMLElement>("main input[type=search]");
-
-/** Focuses the page's search box. If it has none, it opens the search for hosts. */
-function focusSearch(route: (url: string) => void): void {
-  const box = searchBox();
+/** Focuses the page's search box. If it has none, it opens the search for everything. */
+function focusSearch(): void {
+  const box = document.querySelector<HTMLElement>("main input[type=search]");
   if (box) {
     box.focus();
-    return;
+  } else {
+    showSearch.set(true);
   }
+}
 
-  route("/hosts");
-  setTimeout(() => searchBox()?.focus()); // after that page has rendered
+/** In a terminal, Ctrl-K belongs to the shell. */
+function opensSearch(e: KeyboardEvent): boolean {
+  const isCtrlK = e.key === "k" && (e.ctrlKey || e.metaKey) && !e.altKey;
+  return isCtrlK && !(e.target as HTMLElement).closest(".xterm, dialog");
 }
 
 /** Handles the keyboard shortcuts, and lists them on request. */
@@ -38,8 +42,12 @@ export function Shortcuts() {
       const afterG = previous === "g";
       previous = "";
 
+      if (opensSearch(e)) {
+        e.preventDefault();
+        showSearch.set(true);
+      }
       if (e.ctrlKey || e.metaKey || e.altKey) return;
-      if ((e.target as HTMLElement).closest("input, textarea, select, dialog")) return;
+      if ((e.target as HTMLElement).closest("input:not([type=checkbox]), textarea, select, dialog")) return;
       previous = e.key;
 
       const area = afterG && areas.find((a) => a.key === e.key);
@@ -48,7 +56,7 @@ export function Shortcuts() {
       } else if (e.key === "?") {
         showShortcuts.set(true);
       } else if (e.key === "/") {
-        focusSearch(route);
+        focusSearch();
       } else {
         return;
       }

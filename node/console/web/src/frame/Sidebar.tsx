@@ -1,48 +1,29 @@
 import { Keyboard, Monitor, Moon, Sun } from "lucide-preact";
-import { Fragment } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { useLocation } from "preact-iso";
 import type { Status as FleetStatus } from "../../api.gen";
+import { contact } from "../api/contact";
 import type { Query } from "../api/hooks";
 import { shared } from "../api/login";
-import { ApprovalCount, useApprovalCount } from "../pages/approvals/count";
-import { TerminalCount } from "../pages/terminals";
+import { useStore } from "../store";
 import { date } from "../ui/text";
 import { Status } from "../ui/values";
 import { LogOutButton } from "./LogOutButton";
 import logo from "./logo.svg";
+import { Menu } from "./Menu";
 import { RenewButton } from "./Renewal";
+import { SearchButton } from "./Search";
 import { showShortcuts } from "./Shortcuts";
-import { areaOf, useAreas } from "./views";
 import { ZoneButton } from "./ZoneButton";
 
 export function Sidebar({ status }: { status: Query<FleetStatus> }) {
-  const current = areaOf(useLocation().path);
-  const areas = useAreas();
-  const waiting = useApprovalCount();
-
   return (
     <aside class="sidebar">
       <a class="brand" href="/">
         <img src={logo} alt="" width={28} height={28} />
         <strong>{status.data?.Fleet ?? "fleet"}</strong>
       </a>
-      <nav aria-label="Main">
-        {areas.map((area, i) => {
-          const startsGroup = area.group && area.group !== areas[i - 1]?.group;
-          return (
-            <Fragment key={area.id}>
-              {startsGroup && <span class="group">{area.group}</span>}
-              <a href={`/${area.id}`} aria-current={area === current ? "page" : undefined}>
-                <area.icon />
-                {area.title}
-                {area.id === "terminals" && <TerminalCount />}
-                {area.id === "approvals" && <ApprovalCount waiting={waiting} />}
-              </a>
-            </Fragment>
-          );
-        })}
-      </nav>
+      <SearchButton />
+      <Menu />
       <div class="account">
         <Quorum status={status} />
         {status.data?.Until && <Person name={status.data.Operator} until={status.data.Until} />}
@@ -72,9 +53,11 @@ const Person = ({ name, until }: { name: string; until: number }) => (
   </p>
 );
 
-function Quorum({ status: { data, problem } }: { status: Query<FleetStatus> }) {
-  if (data?.NoQuorum && !problem) return <Status value="No quorum" tone="bad" />;
-  if (!data?.Status || problem) return <Status value="Quorum unknown" />;
+function Quorum({ status: { data } }: { status: Query<FleetStatus> }) {
+  const state = useStore(contact);
+  if (state === "copy") return <Status value="No quorum" tone="bad" />;
+  if (state === "lost") return <Status value="No answer" tone="bad" />;
+  if (!data?.Status) return <Status value="Quorum unknown" />;
 
   const { Reachable, Voters } = data.Status;
   return <Status value={`${Reachable} of ${Voters} voters online`} tone={Reachable === Voters ? "good" : "warn"} />;

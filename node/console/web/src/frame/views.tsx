@@ -14,13 +14,17 @@ import {
   PackageCheck,
   Play,
   Repeat,
+  ScanEye,
   ScrollText,
   Server,
+  Settings2,
+  Shield,
   ShieldCheck,
   ShieldHalf,
   SquareTerminal,
   UserCheck,
   Users,
+  Workflow,
 } from "lucide-preact";
 import type { ComponentType } from "preact";
 import { useMay } from "../api/access";
@@ -52,11 +56,14 @@ import { useStore } from "../store";
 import { Page } from "../ui/Page";
 import { Empty } from "../ui/states";
 
-interface Area {
+export interface Area {
   /** The first segment of its URLs. */
   id: string;
   title: string;
+  /** Its group in the menu. The daily pages have none. */
   group: string;
+  /** Other words by which the search finds it. */
+  keywords?: string;
   icon: ComponentType;
   /** Pressed after g, it opens the area. */
   key: string;
@@ -69,24 +76,50 @@ interface Area {
 const groups: Record<string, Omit<Area, "group">[]> = {
   "": [
     { id: "", title: "Overview", icon: LayoutDashboard, key: "o", view: Overview },
-    { id: "hosts", title: "Hosts", icon: Server, key: "h", view: Hosts, needs: ["ReadHosts"] },
-    // The frame renders the terminals, so that they stay open on other pages.
-    { id: "terminals", title: "Terminals", icon: SquareTerminal, key: "t", view: () => null, needs: ["StartSession", "Request"] },
-  ],
-  Operate: [
-    { id: "run", title: "Run", icon: Play, key: "r", view: Run, needs: ["SendCommand"] },
+    {
+      id: "hosts",
+      title: "Hosts",
+      keywords: "servers nodes machines",
+      icon: Server,
+      key: "h",
+      view: Hosts,
+      needs: ["ReadHosts"],
+    },
+    {
+      id: "patching",
+      title: "Patching",
+      keywords: "patches updates baselines snapshots reports rollouts",
+      icon: PackageCheck,
+      key: "p",
+      view: Patching,
+      needs: ["Patch", "ReadFleet"],
+    },
+    { id: "run", title: "Run", keywords: "script", icon: Play, key: "r", view: Run, needs: ["SendCommand"] },
     {
       id: "commands",
       title: "Commands",
+      keywords: "history",
       icon: History,
       key: "c",
       view: Commands,
       needs: ["SendCommand", "ReadCommands", "Request"],
     },
-    { id: "patching", title: "Patching", icon: PackageCheck, key: "p", view: Patching, needs: ["Patch", "ReadFleet"] },
+    // The frame renders the terminals, so that they stay open on other pages.
+    {
+      id: "terminals",
+      title: "Terminals",
+      keywords: "shell connect ssh",
+      icon: SquareTerminal,
+      key: "t",
+      view: () => null,
+      needs: ["StartSession", "Request"],
+    },
+  ],
+  Automate: [
     {
       id: "windows",
       title: "Maintenance",
+      keywords: "windows freezes calendar schedule",
       icon: CalendarClock,
       key: "w",
       view: Windows,
@@ -95,6 +128,7 @@ const groups: Record<string, Omit<Area, "group">[]> = {
     {
       id: "associations",
       title: "Desired state",
+      keywords: "associations",
       icon: Repeat,
       key: "d",
       view: Associations,
@@ -111,10 +145,19 @@ const groups: Record<string, Omit<Area, "group">[]> = {
   ],
   Configure: [
     { id: "documents", title: "Documents", icon: FileCode, key: "f", view: Documents, needs: ["ReadFleet", "DefineDocument"] },
-    { id: "parameters", title: "Parameters", icon: KeyRound, key: "v", view: Parameters, needs: ["ReadParameters"] },
+    {
+      id: "parameters",
+      title: "Parameters",
+      keywords: "secrets",
+      icon: KeyRound,
+      key: "v",
+      view: Parameters,
+      needs: ["ReadParameters"],
+    },
     {
       id: "packages",
       title: "Packages",
+      keywords: "software",
       icon: Box,
       key: "k",
       view: Packages,
@@ -130,13 +173,37 @@ const groups: Record<string, Omit<Area, "group">[]> = {
     },
   ],
   Inspect: [
-    { id: "cves", title: "Vulnerabilities", icon: Bug, key: "u", view: Vulnerabilities, needs: ["ReadHosts"] },
-    { id: "compliance", title: "Compliance", icon: ShieldCheck, key: "m", view: Compliance, needs: ["ReadHosts"] },
-    { id: "hardening", title: "Hardening", icon: ShieldHalf, key: "i", view: Hardening, needs: ["ReadHosts"] },
-    { id: "query", title: "Query", icon: Database, key: "q", view: Query, needs: ["ReadHosts"] },
+    {
+      id: "cves",
+      title: "Vulnerabilities",
+      keywords: "CVEs advisories",
+      icon: Bug,
+      key: "u",
+      view: Vulnerabilities,
+      needs: ["ReadHosts"],
+    },
+    {
+      id: "compliance",
+      title: "Compliance",
+      keywords: "rules",
+      icon: ShieldCheck,
+      key: "m",
+      view: Compliance,
+      needs: ["ReadHosts"],
+    },
+    {
+      id: "hardening",
+      title: "Hardening",
+      keywords: "SCAP CIS",
+      icon: ShieldHalf,
+      key: "i",
+      view: Hardening,
+      needs: ["ReadHosts"],
+    },
+    { id: "query", title: "Query", keywords: "SQL inventory", icon: Database, key: "q", view: Query, needs: ["ReadHosts"] },
   ],
   Access: [
-    { id: "access", title: "My access", icon: LockKeyhole, key: "x", view: Access, needs: ["Request"] },
+    { id: "access", title: "My access", keywords: "request", icon: LockKeyhole, key: "x", view: Access, needs: ["Request"] },
     {
       id: "approvals",
       title: "Approvals",
@@ -148,6 +215,7 @@ const groups: Record<string, Omit<Area, "group">[]> = {
     {
       id: "people",
       title: "People",
+      keywords: "operators roles logins review providers",
       icon: Users,
       key: "e",
       view: People,
@@ -156,13 +224,21 @@ const groups: Record<string, Omit<Area, "group">[]> = {
     {
       id: "sessions",
       title: "Sessions",
+      keywords: "recordings replay",
       icon: Clapperboard,
       key: "s",
       view: Sessions,
       needs: ["StartSession", "ReplaySession", "ReadFleet"],
     },
-    { id: "audit", title: "Audit", icon: ScrollText, key: "a", view: Audit, needs: ["ReadFleet"] },
+    { id: "audit", title: "Audit", keywords: "trail log", icon: ScrollText, key: "a", view: Audit, needs: ["ReadFleet"] },
   ],
+};
+
+export const groupIcons: Record<string, ComponentType> = {
+  Automate: Workflow,
+  Configure: Settings2,
+  Inspect: ScanEye,
+  Access: Shield,
 };
 
 const areas: readonly Area[] = Object.entries(groups).flatMap(([group, members]) => members.map((area) => ({ ...area, group })));

@@ -1,5 +1,5 @@
 import "./table.css";
-import { ChevronLeft, ChevronRight } from "lucide-preact";
+import { ArrowDown, ArrowUp, ChevronLeft, ChevronRight } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Paging } from "../../api.gen";
@@ -7,13 +7,17 @@ import { type List, withLaterRows, withOtherPages } from "../api/lists";
 import type { Value } from "./formats";
 import { TableDownload } from "./TableDownload";
 import { number } from "./text";
-import { useParams } from "./url";
+import { useParams, useSort } from "./url";
 
 export interface Column<Row> {
   title: string;
   cell(row: Row): ComponentChildren;
   /** "wide" hides the column in narrow windows; "wrap" lets long text break. */
   class?: string;
+  /** The order that a click on the title puts into the URL. The server sorts the rows. */
+  sort?: string;
+  /** Adds controls to the title. */
+  head?(title: ComponentChildren): ComponentChildren;
   /** What a download holds. The default is the text of the cell. */
   value?(row: Row): Value | undefined;
 }
@@ -63,9 +67,7 @@ export function Table<Row>(props: TableProps<Row>) {
           <thead>
             <tr>
               {columns.map((column, i) => (
-                <th key={i} scope="col" class={column.class}>
-                  {column.class?.includes("actions") ? <span class="sr-only">{column.title}</span> : column.title}
-                </th>
+                <Heading key={i} column={column} first={i === 0} />
               ))}
             </tr>
           </thead>
@@ -91,6 +93,33 @@ export function Table<Row>(props: TableProps<Row>) {
         )}
       </div>
     </>
+  );
+}
+
+/** Without an order in the URL, the rows are sorted by the first column. */
+function Heading<Row>({ column, first }: { column: Column<Row>; first: boolean }) {
+  const [, setParams] = useParams();
+  const { by, reverse } = useSort();
+  const sorted = !!column.sort && (by ? by === column.sort : first);
+
+  let title: ComponentChildren = column.title;
+  if (column.class?.includes("actions")) {
+    title = <span class="sr-only">{column.title}</span>;
+  } else if (column.sort) {
+    const next = sorted && !reverse ? `-${column.sort}` : column.sort;
+    title = (
+      <button type="button" class="sort" onClick={() => setParams({ sort: next, page: "" })}>
+        {column.title}
+        {sorted && (reverse ? <ArrowUp /> : <ArrowDown />)}
+      </button>
+    );
+  }
+
+  const direction = reverse ? "descending" : "ascending";
+  return (
+    <th scope="col" class={column.class} aria-sort={sorted ? direction : undefined}>
+      {column.head?.(title) ?? title}
+    </th>
   );
 }
 

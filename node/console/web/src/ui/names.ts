@@ -18,6 +18,7 @@ export const builtInTitles = new Map([
   ["Fleet-DescribePackages", "Package lookup"],
   ["Fleet-HardeningScan", "Hardening scan"],
   ["Fleet-KeepFiles", "File retention"],
+  ["Fleet-Reboot", "Reboot"],
   ["Fleet-RunShellScript", "Shell script"],
   ["Fleet-Session", "Session"],
   ["Fleet-StoreFiles", "File storage"],

@@ -1,8 +1,9 @@
 import type { Outcome } from "../../api.gen";
+import { useLimit } from "../api/access";
 import type { Call, Request } from "../api/client";
 import { type Query, useQuery } from "../api/hooks";
 import { Store } from "../store";
-import { Load, Warnings } from "./states";
+import { Load, Notes, Warnings } from "./states";
 
 /** The result of the last change, which is shown until the user leaves the path. */
 export const announcement = new Store<{ text: string; outcome?: Outcome; path: string } | undefined>(undefined);
@@ -23,10 +24,21 @@ export function useConsequences<N extends Call>(route: N, request: Request<N> | 
   return useQuery(previewRoute, request as object | null, { delay: 100 });
 }
 
-export const Consequences = ({ query }: { query: Query<Outcome> }) => (
-  <Load query={query}>
-    {({ Warnings: all }) =>
-      all?.length ? <Warnings warnings={all} /> : <p class="muted">This stops no scheduled work that you can read.</p>
-    }
-  </Load>
-);
+export function Consequences({ query }: { query: Query<Outcome> }) {
+  const harmless = <p class="muted">This stops no scheduled work{useLimit()}.</p>;
+  return (
+    <Load query={query}>
+      {({ Warnings: all, Ends }) => (
+        <>
+          {Ends && (
+            <details>
+              <summary>This ends {Ends.Summary}</summary>
+              <Notes notes={Ends.Details} />
+            </details>
+          )}
+          {all?.length ? <Warnings warnings={all} /> : harmless}
+        </>
+      )}
+    </Load>
+  );
+}

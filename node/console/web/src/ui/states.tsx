@@ -1,7 +1,7 @@
 import { CircleAlert, Info, Lock, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { ApprovalsLease, FleetWarning } from "../../api.gen";
-import { access, actWith, usedLease } from "../api/access";
+import { access, actWith, usedLease, useLimit } from "../api/access";
 import type { Query } from "../api/hooks";
 import type { Problem } from "../api/problem";
 import { useStore } from "../store";
@@ -9,6 +9,7 @@ import { Message } from "./Message";
 import { Command } from "./Page";
 import { number } from "./text";
 import { href } from "./url";
+import { useWarningTitle } from "./warnings";
 
 /** Renders a query's data, or that it is loading, was denied or has failed. */
 export function Load<T>({ query, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
@@ -123,9 +124,22 @@ export function Notes({ notes }: { notes?: readonly string[] | null }) {
   );
 }
 
-export const Warnings = ({ warnings }: { warnings?: readonly FleetWarning[] | null }) => (
-  <Notes notes={warnings?.map((w) => [w.Message, w.Remedy].filter(Boolean).join("\n"))} />
-);
+/** Shows warnings, if there are any. One that has a code starts with the title of that code. */
+export function Warnings({ warnings }: { warnings?: readonly FleetWarning[] | null }) {
+  const titleOf = useWarningTitle(warnings?.some((w) => w.Code) ?? false);
+  if (!warnings?.length) return null;
+
+  return (
+    <Notice>
+      {warnings.map(({ Code, Message: message, Remedy }, i) => (
+        <p key={message} class="warning">
+          {Code && Code !== warnings[i - 1]?.Code && <strong class="warning-title">{titleOf(Code)}</strong>}
+          <Message text={[message, Remedy].filter(Boolean).join("\n")} />
+        </p>
+      ))}
+    </Notice>
+  );
+}
 
 /** Says that a list is cut, if it is. */
 export function Cut({ shown, total, noun }: { shown?: readonly unknown[] | null; total: number; noun: string }) {
@@ -137,11 +151,12 @@ export function Cut({ shown, total, noun }: { shown?: readonly unknown[] | null;
   );
 }
 
-/** Says that there is nothing, and what to do next. */
-export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
+/** Says that there is nothing, and what to do next. limited means that roles can hide what would be listed. */
+export function Empty({ title, limited, children }: { title: string; limited?: boolean; children?: ComponentChildren }) {
+  const limit = useLimit();
   return (
     <div class="empty">
-      <strong>{title}</strong>
+      <strong>{limited ? title + limit : title}</strong>
       {children}
     </div>
   );

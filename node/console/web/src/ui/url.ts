@@ -78,3 +78,10 @@ export function searchFor(set: string): string {
   const isSingleName = /^[^,[]+$/.test(set);
   return isSingleName ? `${set},` : set;
 }
+
+/** Returns the order in the URL: "sort=name", or "sort=-name" for its reverse. */
+export function useSort(): { by: string; reverse: boolean } {
+  const [params] = useParams();
+  const text = params.get("sort") ?? "";
+  return { by: text.replace(/^-/, ""), reverse: text.startsWith("-") };
+}

@@ -90,7 +90,7 @@ function RequestList() {
               allRows={() => allRequests("approvals.allPending")}
               rowKey={(r) => r.ID}
               empty={
-                <Empty title="No requests that you can read are waiting">
+                <Empty title="No waiting requests" limited>
                   <p>Requests come from the approval steps of runbooks, and from roles that have approvers.</p>
                 </Empty>
               }

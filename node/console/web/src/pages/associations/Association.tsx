@@ -148,7 +148,10 @@ function Details({ detail }: { detail: AssociationDetail }) {
           columns={groups}
           pageSize={20}
           empty={
-            <Empty title={detail.ActiveVersion ? "No hosts that you can read have this association" : "No version is active"} />
+            <Empty
+              title={detail.ActiveVersion ? "This association has no hosts" : "No version is active"}
+              limited={!!detail.ActiveVersion}
+            />
           }
         />
         <Cut shown={detail.Groups} total={detail.TotalGroups} noun="groups" />

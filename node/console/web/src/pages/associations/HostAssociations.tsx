@@ -26,7 +26,7 @@ export function HostAssociations({ host }: { host: FleetNodeView }) {
           columns={columns}
           rowKey={(a) => a.Name}
           empty={
-            <Empty title="This host has no associations that you can read">
+            <Empty title="This host has no associations" limited>
               <p>An association keeps hosts in a desired state by applying a document on a schedule.</p>
               <NewButton kind="association" />
             </Empty>

@@ -52,7 +52,7 @@ function AssociationList() {
               columns={columns}
               rowKey={(a) => a.Name}
               empty={
-                <Empty title="No associations that you can read">
+                <Empty title="No associations" limited>
                   <p>An association keeps hosts in a desired state by applying a document on a schedule. </p>
                 </Empty>
               }

@@ -13,8 +13,10 @@ export const defaultLimit = 20;
 
 export const CommandStatus = ({ of }: { of: { Status: string } }) => <Status value={of.Status} />;
 
+const pageOf = (c: CommandRow) => href([c.DocumentName === "Fleet-Session" ? "sessions" : "commands", c.CommandId]);
+
 const columns: Column<CommandRow>[] = [
-  { title: "ID", class: "mono", cell: (c) => <a href={href(["commands", c.CommandId])}>{c.CommandId.slice(0, 8)}</a> },
+  { title: "ID", class: "mono", cell: (c) => <a href={pageOf(c)}>{c.CommandId.slice(0, 8)}</a> },
   { title: "Status", cell: (c) => <CommandStatus of={c} /> },
   {
     title: "Command",

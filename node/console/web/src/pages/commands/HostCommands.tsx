@@ -6,7 +6,7 @@ import { href } from "../../ui/url";
 import { defaultLimit, History } from "./History";
 
 export function HostCommands({ host }: { host: FleetNodeView }) {
-  const query = useQuery("commands.list", { Node: host.InstanceId, Limit: defaultLimit }, { every: 5 });
+  const query = useQuery("commands.list", { Node: host.InstanceId, Limit: defaultLimit, OnHost: true }, { every: 5 });
   return (
     <History
       query={query}

@@ -1,7 +1,7 @@
 import { Play } from "lucide-preact";
 import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
-import { Field } from "../../ui/forms";
+import { Check, Field } from "../../ui/forms";
 import { Command, Page } from "../../ui/Page";
 import { Empty } from "../../ui/states";
 import { flag } from "../../ui/text";
@@ -29,6 +29,7 @@ function CommandList() {
     Since: value("since"),
     Until: value("until"),
     Limit: limit,
+    All: params.has("all"),
   };
   const query = useQuery("commands.list", request, { every: 5, delay: 200, keep: true });
 
@@ -56,6 +57,7 @@ function CommandList() {
         "command",
         "ls",
         filters.map((name) => flag(`--${name}`, value(name))),
+        request.All && "--all",
         limit !== defaultLimit && ["--limit", String(limit)],
       ]}
       actions={
@@ -76,6 +78,7 @@ function CommandList() {
         <Field label="Until" {...live("until")} placeholder="yesterday" />
         <button type="submit">Filter</button>
       </form>
+      <Check label="Include sessions" checked={request.All} onChange={(on) => setParams({ all: on && 1 })} />
       <History
         query={query}
         more={limit < maxLimit ? moreButton : "Set Until to see older ones."}

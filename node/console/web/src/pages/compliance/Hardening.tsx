@@ -1,4 +1,6 @@
+import { ScanSearch } from "lucide-preact";
 import type { HardeningSummary } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { useSearch } from "../../ui/forms";
 import { Page, Tabs } from "../../ui/Page";
@@ -7,6 +9,7 @@ import { type Column, Table } from "../../ui/Table";
 import { counts, flag, number } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
 import { HostLink, Status, sentence, Time } from "../../ui/values";
+import { HardeningScan } from "./HardeningScan";
 
 const tabs = [
   { id: "", title: "Hosts", href: "/hardening" },
@@ -17,9 +20,22 @@ export function Hardening({ path: [tab = ""] }: { path: string[] }) {
   const [params] = useParams();
   const profile = params.get("profile") ?? "";
   const host = params.get("host") ?? "";
+  const may = useMay();
+  if (tab === "scan") return <HardeningScan />;
 
   return (
-    <Page title="Hardening" command={["hardening", tab ? "rules" : "ls", flag("--profile", profile), flag("--node", host)]}>
+    <Page
+      title="Hardening"
+      command={["hardening", tab ? "rules" : "ls", flag("--profile", profile), flag("--node", host)]}
+      actions={
+        may("ScanHardening") && (
+          <a class="button" href="/hardening/scan">
+            <ScanSearch />
+            Scan
+          </a>
+        )
+      }
+    >
       <Tabs label="Hardening" current={tab} tabs={tabs} />
       {tab ? <Rules profile={profile} host={host} /> : <Scans />}
     </Page>
@@ -66,10 +82,7 @@ function Scans() {
       <Load query={query}>
         {({ Scans, Statuses, Ungrouped, Paging }) => (
           <>
-            <p class="muted">
-              {statusCounts(Statuses ?? {})}. To scan hosts against a benchmark such as CIS, use <code>fleet hardening scan</code>
-              .
-            </p>
+            <p class="muted">{statusCounts(Statuses ?? {})}. A scan checks hosts against a benchmark such as CIS.</p>
             {Ungrouped > 0 && <p class="muted">Hosts in no hardening group, which are not listed: {number(Ungrouped)}.</p>}
             <Table label="Scans" rows={Scans} columns={scanColumns} paging={Paging} empty={<Empty title="No hosts match" />} />
           </>

@@ -7,7 +7,7 @@ import "./edit.css";
 import { useEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { DraftPreview, FoldersDraft, WindowsOccurrence } from "../../../api.gen";
-import { useMay } from "../../api/access";
+import { useLimit, useMay } from "../../api/access";
 import { type Query, useAction, useQuery } from "../../api/hooks";
 import { Problem } from "../../api/problem";
 import { readSaved, save } from "../../api/saved";
@@ -261,6 +261,7 @@ export function Obstacle({ run }: { run: WindowsOccurrence }) {
 }
 
 function Preview({ preview, type }: { preview: DraftPreview; type: string }) {
+  const limit = useLimit();
   if (preview.Problem) return <Failure problem={Problem.of(preview.Problem)} />;
 
   const freeze = type === "Freeze";
@@ -283,7 +284,7 @@ function Preview({ preview, type }: { preview: DraftPreview; type: string }) {
       {preview.Hosts && <h3>Matching hosts</h3>}
       {preview.Hosts && <Targets preview={preview.Hosts} />}
       {(hasRuns || freeze) && <h3>{runsTitle}</h3>}
-      {freeze && !hasRuns && <p class="muted">None of the windows that you can read runs in these periods.</p>}
+      {freeze && !hasRuns && <p class="muted">No window{limit} runs in these periods.</p>}
       {hasRuns && (
         <ul class="edit-runs" aria-label={runsTitle} tabIndex={0}>
           {runs.map((run) => (
@@ -296,7 +297,7 @@ function Preview({ preview, type }: { preview: DraftPreview; type: string }) {
       )}
       {hasDiff && <h3>Changes</h3>}
       {hasDiff && <Output text={diff.join("\n")} />}
-      {harmless && <p class="muted">It is valid, and stops no scheduled work that you can read.</p>}
+      {harmless && <p class="muted">It is valid, and stops no scheduled work{limit}.</p>}
       {type === "Document" && hasDiff && <p class="muted">The runbooks that use this document are not checked.</p>}
     </>
   );

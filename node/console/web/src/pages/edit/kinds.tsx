@@ -84,6 +84,19 @@ export const kinds = {
     form: DocumentForm,
     blank: () => ({ schemaVersion: "2.2", mainSteps: [scriptStep([])] }),
   },
+  baseline: {
+    type: "Baseline",
+    noun: "baseline",
+    command: "baseline",
+    parent: { title: "Baselines", href: "/patching/baselines" },
+    pages: true,
+    blank: () => `kind: baseline
+OperatingSystem: DEBIAN
+PatchGroups: [web] # hosts with the label PatchGroup=web
+ApprovalRules:
+  - Classification: Security
+`,
+  },
   runbook: {
     type: "Runbook",
     noun: "runbook",

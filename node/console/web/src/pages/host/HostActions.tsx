@@ -1,11 +1,9 @@
 import { useState } from "preact/hooks";
 import type { FleetNodeView } from "../../../api.gen";
 import { useMay } from "../../api/access";
-import { useAction } from "../../api/hooks";
-import { Confirm, Field } from "../../ui/forms";
-import { announce, Consequences, useConsequences } from "../../ui/outcome";
-import { Command } from "../../ui/Page";
-import { Notice } from "../../ui/states";
+import { Field } from "../../ui/forms";
+import { announce } from "../../ui/outcome";
+import { LabelDialog } from "../hosts/LabelHosts";
 import { ActionButton } from "../windows/ActionButton";
 import { formatLabels, labelChanges } from "./labels";
 
@@ -56,37 +54,15 @@ function LabelEditor({ host, onChange, onClose }: Props & { onClose(): void }) {
   const [original] = useState(host.Labels ?? {});
   const [text, setText] = useState(formatLabels(original));
 
-  const { set, remove, problem } = labelChanges(original, text);
-  const changed = set.length + remove.length > 0;
-  const request = { ID: host.InstanceId, Set: set, Remove: remove };
-  const consequences = useConsequences("host.label", changed ? request : null);
-  const action = useAction("host.label");
-  const canSave = changed && !consequences.loading && !action.busy;
-
-  const save = async () => {
-    const outcome = await action.run(request);
-    onChange(); // also after a failure, because setting and removing labels are separate changes
-    if (!outcome) return;
-
-    announce("Saved the labels.");
-    onClose();
-  };
-
-  const setWords = set.map(({ Key, Value }) => `${Key}=${Value}`);
-  const removeWords = remove.map((key) => `${key}-`);
   return (
-    <Confirm
+    <LabelDialog
       title={`Labels of ${host.Name || host.InstanceId}`}
-      verb="Save"
-      action={{ ...action, busy: !canSave }}
-      onConfirm={save}
+      node={host.InstanceId}
+      changes={labelChanges(original, text)}
+      onChange={onChange}
       onClose={onClose}
     >
-      <p>Labels decide who can reach this host, and which scheduled work runs on it.</p>
       <Field label="Labels" rows={6} value={text} onChange={setText} help="One on each line, such as role=web" />
-      {problem && <Notice>{problem}</Notice>}
-      <Consequences query={consequences} />
-      <Command words={["node", "label", host.InstanceId, setWords, removeWords]} />
-    </Confirm>
+    </LabelDialog>
   );
 }

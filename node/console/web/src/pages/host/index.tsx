@@ -14,6 +14,7 @@ import { HostAssociations } from "../associations/HostAssociations";
 import { HostCommands } from "../commands/HostCommands";
 import { HostCompliance } from "../compliance/HostCompliance";
 import { HostVulnerabilities } from "../cves";
+import { RebootButton } from "../hosts/Reboot";
 import { HostPatches } from "../patching/HostPatches";
 import { HostAccess } from "../people/HostAccess";
 import { HostSessions } from "../sessions/HostSessions";
@@ -96,6 +97,7 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
                 Run
               </a>
             )}
+            <RebootButton node={id} />
             <ConnectButton host={host} shells={query.data?.Shells} primary />
           </>
         )

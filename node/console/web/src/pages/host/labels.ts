@@ -2,7 +2,7 @@
 
 type Labels = Record<string, string>;
 
-interface Changes {
+export interface LabelChanges {
   set: { Key: string; Value: string }[];
   remove: string[];
   /** Why the text is invalid. There are no changes then. */
@@ -13,7 +13,7 @@ const lineOf = ([key, value]: [string, string]) => `${key}=${value}`;
 
 export const formatLabels = (labels: Labels) => Object.entries(labels).map(lineOf).join("\n");
 
-const invalid = (problem: string): Changes => ({ set: [], remove: [], problem });
+const invalid = (problem: string): LabelChanges => ({ set: [], remove: [], problem });
 
 function parseLine(line: string): [key: string, value: string] | undefined {
   const separator = line.indexOf("=");
@@ -22,7 +22,7 @@ function parseLine(line: string): [key: string, value: string] | undefined {
 }
 
 /** Returns the changes that turn the original labels into those of a text. */
-export function labelChanges(original: Labels, text: string): Changes {
+export function labelChanges(original: Labels, text: string): LabelChanges {
   const wanted = new Map<string, string>();
   for (const line of text.split("\n")) {
     if (!line.trim()) continue;
@@ -42,4 +42,19 @@ export function labelChanges(original: Labels, text: string): Changes {
     set: differing.map(([Key, Value]) => ({ Key, Value })),
     remove: Object.keys(original).filter((key) => !wanted.has(key)),
   };
+}
+
+/** Returns the changes for a text with labels to set, and one with keys to remove. */
+export function labelsToSetAndRemove(toSet: string, toRemove: string): LabelChanges {
+  const { set, problem } = labelChanges({}, toSet);
+  if (problem) return invalid(problem);
+
+  const lines = toRemove.split("\n").map((line) => line.trim());
+  const remove = [...new Set(lines.filter(Boolean))];
+  const withValue = remove.find((key) => key.includes("="));
+  if (withValue) return invalid(`To remove "${withValue}", give only its key. It is removed whatever its value.`);
+
+  const inBoth = set.find(({ Key }) => remove.includes(Key));
+  if (inBoth) return invalid(`"${inBoth.Key}" cannot be both set and removed.`);
+  return { set, remove };
 }

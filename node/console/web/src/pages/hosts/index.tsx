@@ -1,47 +1,24 @@
+import "./hosts.css";
 import { Play, Plus } from "lucide-preact";
-import type { FleetNodeView, HostPage } from "../../../api.gen";
+import { useEffect } from "preact/hooks";
+import type { HostPage, ListedHost } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
-import { Choice, SearchBox } from "../../ui/forms";
+import { Message } from "../../ui/Message";
 import { Page } from "../../ui/Page";
-import { Empty, Load, NoHosts, Notes } from "../../ui/states";
+import { Empty, Load, NoHosts, Notes, Notice } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
-import { count, flag, number } from "../../ui/text";
-import { href, usePage, useParams } from "../../ui/url";
-import { HostLink, Labels, quorumRole, Status, sentence, Time } from "../../ui/values";
+import { count, flag, number, type Word } from "../../ui/text";
+import { href, searchFor, usePage, useSort } from "../../ui/url";
+import { HostLink } from "../../ui/values";
 import { Host } from "../host";
 import { ConnectButton } from "../terminals";
+import { downloadColumns, hostColumns } from "./columns";
+import { Filters, useHostFilters } from "./Filters";
+import { SelectionBar } from "./SelectionBar";
+import { type Selected, useSelected } from "./selection";
 
 export const Hosts = ({ path }: { path: string[] }) => (path.length ? <Host path={path} /> : <HostList />);
-
-const columns: Column<FleetNodeView>[] = [
-  { title: "Name", cell: (n) => <HostLink name={n.Name} id={n.InstanceId} /> },
-  {
-    title: "Status",
-    cell: (n) => (
-      <span class="row">
-        <Status value={n.PingStatus ?? ""} />
-        {!!n.Warnings?.length && <Status value={count(n.Warnings.length, "warning")} tone="warn" />}
-      </span>
-    ),
-  },
-  { title: "Labels", class: "wide wrap", cell: (n) => <Labels labels={n.Labels} /> },
-  { title: "Address", class: "wide mono", cell: (n) => n.Address },
-  { title: "Quorum", class: "wide", cell: quorumRole },
-  { title: "Version", class: "wide", cell: (n) => n.AgentVersion },
-  { title: "Last seen", class: "wide", cell: (n) => <Time at={n.LastPing} /> },
-];
-
-function statusOptions(selected: string, found?: HostPage) {
-  const counts = found?.Statuses ?? {};
-  const statuses = ["Online", "ConnectionLost"];
-  if (counts.Unknown || selected === "Unknown") statuses.push("Unknown");
-
-  return statuses.map((status) => {
-    const hosts = found ? number(counts[status] ?? 0) : "";
-    return [status, `${sentence(status)} ${hosts}`] as const;
-  });
-}
 
 function MatchCount({ found }: { found: HostPage }) {
   const matching = found.Paging.Total;
@@ -53,24 +30,37 @@ function MatchCount({ found }: { found: HostPage }) {
   );
 }
 
+/** The CLI cannot filter by condition or system, so the command then names the matches. */
+function listCommand({ Text, Status, System, Only }: ReturnType<typeof useHostFilters>, matches?: string): Word {
+  if ((System || Only) && matches) return ["node", "ls", "--search", searchFor(matches)];
+  return ["node", "ls", flag("--search", Text.trim()), flag("--status", Status)];
+}
+
+const pendingRetryMs = 200;
+
 function HostList() {
-  const [params, setParams] = useParams();
-  const text = params.get("q") ?? "";
-  const status = params.get("status") ?? "";
-  const page = usePage();
-
-  const query = useQuery("hosts.search", { Text: text, Status: status, Page: page }, { every: 5, keep: true });
+  const filters = useHostFilters();
+  const { by, reverse } = useSort();
+  const query = useQuery("hosts.search", { ...filters, Sort: by, Reverse: reverse, Page: usePage() }, { every: 5, keep: true });
   const found = query.data;
-  const may = useMay();
 
-  // The previous search stays visible while the next one loads, but Run must not target its hosts.
-  const current = found?.Set && !query.loading && !query.problem;
+  // In a large fleet, the rows come before their conditions.
+  useEffect(() => {
+    if (!found?.Pending || query.loading) return;
+    const timer = setTimeout(query.reload, pendingRetryMs);
+    return () => clearTimeout(timer);
+  }, [found, query.loading]);
+
+  // The previous search stays visible while the next one loads, but no action may target its hosts.
+  const current = query.loading || query.problem ? undefined : found;
+  const selected = useSelected(found, JSON.stringify(filters));
+  const may = useMay();
 
   return (
     <Page
       title="Hosts"
       status={found && <MatchCount found={found} />}
-      command={["node", "ls", flag("--search", text.trim()), flag("--status", status)]}
+      command={listCommand(filters, current?.Set)}
       actions={
         <>
           {may("CreateActivation") && (
@@ -79,39 +69,54 @@ function HostList() {
               Add a host
             </a>
           )}
-          {may("SendCommand") && (
-            <a class="button" href={href(["run"], { node: current ? found.Set : "" })}>
+          {may("SendCommand") && selected.count === 0 && (
+            <a class="button" href={href(["run"], { node: current?.Set })}>
               <Play />
-              {current ? `Run on ${count(found.Paging.Total, "host")}` : "Run"}
+              {current?.Set ? `Run on ${count(current.Paging.Total, "host")}` : "Run"}
             </a>
           )}
         </>
       }
     >
-      <div class="row">
-        <SearchBox
-          label="Search hosts"
-          placeholder="Search by name, label (role=web) or node set (web[01-20])"
-          value={text}
-          onChange={(q) => setParams({ q, page: "" })}
-        />
-        <Choice
-          label="Status"
-          value={status}
-          options={[["", "All"], ...statusOptions(status, found)]}
-          onChange={(status) => setParams({ status, page: "" })}
-        />
-      </div>
-      <Load query={query}>{(found) => <HostTable found={found} />}</Load>
+      <Filters found={found} />
+      <Load query={query}>{(found) => <HostTable found={found} selected={selected} selectable={!!current} />}</Load>
+      <SelectionBar selected={selected} matching={current?.Paging.Total} onChange={query.reload} />
     </Page>
   );
 }
 
-function HostTable({ found }: { found: HostPage }) {
-  const actions: Column<FleetNodeView> = {
+function HostTable({ found, selected, selectable }: { found: HostPage; selected: Selected; selectable: boolean }) {
+  const shown = found.Hosts ?? [];
+  const checkbox = (label: string, hosts: ListedHost[]) => (
+    <input
+      type="checkbox"
+      aria-label={label}
+      disabled={!selectable}
+      checked={hosts.every(selected.has)}
+      onChange={(e) => selected.change(hosts, e.currentTarget.checked)}
+    />
+  );
+
+  const name: Column<ListedHost> = {
+    title: "Name",
+    sort: "name",
+    head: (title) => (
+      <span class="hosts-name">
+        {checkbox("Select the hosts on this page", shown)}
+        {title}
+      </span>
+    ),
+    cell: (host) => (
+      <span class="hosts-name">
+        {checkbox(`Select ${host.Word}`, [host])}
+        <HostLink name={host.Name} id={host.InstanceId} />
+      </span>
+    ),
+  };
+  const actions: Column<ListedHost> = {
     title: "Actions",
-    class: "actions",
-    cell: (n) => <ConnectButton host={n} shells={found.Shells} />,
+    class: "actions wide",
+    cell: (host) => <ConnectButton host={host} shells={found.Shells} />,
   };
   const noMatches = (
     <Empty title="No hosts match">
@@ -122,11 +127,20 @@ function HostTable({ found }: { found: HostPage }) {
   return (
     <>
       <Notes notes={found.Notes} />
+      {found.Problem && (
+        <Notice>
+          <strong>The condition of the hosts is unknown</strong>
+          <p>
+            <Message text={found.Problem.Message} />
+          </p>
+        </Notice>
+      )}
       <Table
         label="Hosts"
         rows={found.Hosts}
-        columns={[...columns, actions]}
-        rowKey={(n) => n.InstanceId}
+        columns={[name, ...hostColumns(found.Pending), actions]}
+        downloadColumns={downloadColumns}
+        rowKey={(host) => host.InstanceId}
         paging={found.Paging}
         empty={found.Total ? noMatches : <NoHosts />}
       />

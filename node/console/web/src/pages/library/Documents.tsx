@@ -48,7 +48,7 @@ function List() {
             rowKey={(d) => d.Name}
             paging={page.Paging}
             empty={
-              <Empty title={request.Text ? "No documents match" : "No documents that you can read"}>
+              <Empty title={request.Text ? "No documents match" : "No documents"} limited={!request.Text}>
                 <p>A document is a script with parameters, which roles can allow by name.</p>
               </Empty>
             }

@@ -74,7 +74,7 @@ export function Notifications(_: { path: string[] }) {
               columns={columns}
               rowKey={(n) => n.Name}
               empty={
-                <Empty title="No notifications that you can read">
+                <Empty title="No notifications" limited>
                   <p>A notification sends failures, reports and other events by mail, to a chat or to a webhook.</p>
                 </Empty>
               }

@@ -1,6 +1,8 @@
 import { CircleCheck, CircleHelp, Info, OctagonX, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useMay } from "../../api/access";
+import { contact } from "../../api/contact";
+import { useStore } from "../../store";
 import { Message } from "../../ui/Message";
 import { Card } from "../../ui/Page";
 import { Loading, Notice } from "../../ui/states";
@@ -40,7 +42,8 @@ export function Attention({ sources: { attention, hosts } }: { sources: Sources 
   const shown = showAll ? items : items.slice(0, shownAtFirst);
   const failures = unread(attention);
   const hidden = data?.Hidden?.join(", ");
-  const allClear = !loading && !items.length && !failures.length;
+  const isCurrent = useStore(contact) === "live";
+  const allClear = isCurrent && !loading && !items.length && !failures.length;
 
   return (
     <Card
@@ -65,7 +68,7 @@ export function Attention({ sources: { attention, hosts } }: { sources: Sources 
         {items.length > 0 && (
           <ul>
             {shown.map((concern) => (
-              <Item key={concern.title} concern={concern} />
+              <Item key={concern.key} concern={concern} />
             ))}
           </ul>
         )}
@@ -84,6 +87,7 @@ export function Attention({ sources: { attention, hosts } }: { sources: Sources 
   );
 }
 
+/** Shows a title, a cause and one action. */
 function Item({ concern: { level, title, href, detail, remedy, fix, needs } }: { concern: Concern }) {
   const may = useMay();
   const mayFix = !needs || may(needs);
@@ -92,15 +96,11 @@ function Item({ concern: { level, title, href, detail, remedy, fix, needs } }: {
     <li>
       {icons[level]}
       <div>
-        <div>
-          <a class="title" href={href}>
-            {title}
-          </a>{" "}
-          <span class="muted detail">{detail}</span>
-        </div>
-        <small class="muted">
-          {remedy} {fix && mayFix && <a href={fix.href}>{fix.text}</a>}
-        </small>
+        <a class="title" href={href}>
+          {title}
+        </a>{" "}
+        <div class="muted detail">{detail}</div>{" "}
+        <small>{fix ? mayFix && <a href={fix.href}>{fix.text}</a> : <Message text={remedy} />}</small>
       </div>
     </li>
   );

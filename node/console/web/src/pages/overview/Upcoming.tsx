@@ -29,7 +29,7 @@ export function Upcoming({ query }: { query: Sources["upcoming"] }) {
               ))}
             </ul>
           ) : (
-            <Empty title={partial ? "No scheduled runs that you can read" : "No scheduled runs"}>
+            <Empty title="No scheduled runs" limited>
               <NewButton kind="window" />
             </Empty>
           )

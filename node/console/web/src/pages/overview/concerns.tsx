@@ -10,19 +10,21 @@ import { Message } from "../../ui/Message";
 import { titleOf } from "../../ui/names";
 import { href } from "../../ui/url";
 import { Time } from "../../ui/values";
-import { plain } from "../../ui/words";
+import { capitalized, plain } from "../../ui/words";
 import { runHref } from "../runbooks/parts";
 import { type Fix, fixOf } from "./fixes";
 
 interface Links {
   href: string;
-  remedy?: ComponentChildren;
+  /** What to do, if there is no fix to link to. */
+  remedy?: string;
   fix?: Fix;
   /** The ability that the fix requires. */
   needs?: string;
 }
 
 export interface Concern extends Links {
+  key: string;
   level: string;
   title: string;
   detail: ComponentChildren;
@@ -38,15 +40,19 @@ function patchLinks(status: string, text: string, page: "scan" | "plan", hosts: 
 /** Links both the title and the fix to one page. */
 const fixedAt = (href: string, text: string): Links => ({ href, fix: { text, href } });
 
+const isCommand = (remedy: string) => remedy.startsWith("fleet ");
+const sentenceOf = (remedy: string) => (isCommand(remedy) ? remedy : capitalized(remedy));
+
 function linksOf({ Item, Hosts }: OverviewItem, hostNames: readonly string[]): Links {
-  const { Kind, WarningCode: Code = "", Subject = "", Id = "", Title, Remedy } = Item;
-  const remedy = <Message text={Remedy} />;
+  const { Kind, WarningCode: Code = "", Subject = "", Id = "", Detail = "", Remedy } = Item;
+  const remedy = sentenceOf(Remedy);
   const rule = (status?: string) => href(["compliance", Subject], { status });
 
   switch (Kind) {
     case "StatusWarning": {
-      const fix = fixOf({ Code, Subject, Message: Title, Remedy }, hostNames);
-      return { href: fix.href, remedy, fix };
+      const fix = fixOf({ Code, Subject, Message: Detail, Remedy }, hostNames);
+      // A remedy that is only a command shows the details, and the page does that too.
+      return isCommand(Remedy) ? { href: fix.href, fix } : { href: fix.href, remedy };
     }
     case "HostsOffline":
       return { href: href(["hosts"], { status: "ConnectionLost" }), remedy };
@@ -83,6 +89,8 @@ function linksOf({ Item, Hosts }: OverviewItem, hostNames: readonly string[]): L
 }
 
 function detailOf({ Item: { Kind, Id = "", Detail = "", Time: at }, Hosts }: OverviewItem): ComponentChildren {
+  if (Kind === "StatusWarning") return <Message text={Detail} />;
+
   const text = [Hosts.Set, plain(Detail)].filter(Boolean).join(": ");
   return (
     <>
@@ -94,9 +102,12 @@ function detailOf({ Item: { Kind, Id = "", Detail = "", Time: at }, Hosts }: Ove
 }
 
 export function concernOf(item: OverviewItem, hostNames: readonly string[]): Concern {
-  const { Kind, Level, Title } = item.Item;
-
-  // A warning can start with the name of a host, which must keep its case.
-  const title = Kind === "StatusWarning" ? Title : Title.charAt(0).toUpperCase() + Title.slice(1);
-  return { level: Level, title: plain(title), detail: detailOf(item), ...linksOf(item, hostNames) };
+  const { Level, Title, Detail } = item.Item;
+  return {
+    key: `${Title} ${Detail}`,
+    level: Level,
+    title: capitalized(plain(Title)),
+    detail: detailOf(item),
+    ...linksOf(item, hostNames),
+  };
 }

@@ -1,4 +1,3 @@
-import { useEffect, useRef } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { fleetStatus } from "../../api/status";
 import { useStore } from "../../store";
@@ -15,18 +14,9 @@ export function useSources(label: string) {
   const every = useSlowPoll();
   const status = useStore(fleetStatus);
 
-  // The list also has what changes quickly, such as offline hosts. An outage must not wait for the next poll.
-  const attention = useQuery("overview.attention", {}, { every: every / 4 });
-  const noQuorum = Boolean(status?.NoQuorum);
-  const lastNoQuorum = useRef(noQuorum);
-  useEffect(() => {
-    if (noQuorum !== lastNoQuorum.current) attention.reload();
-    lastNoQuorum.current = noQuorum;
-  }, [noQuorum]);
-
   return {
     status,
-    attention,
+    attention: useQuery("overview.attention", {}, { every: every / 4 }), // it has what changes quickly, such as offline hosts
     hosts: useQuery("overview.hosts", { Label: label }, { every: 10, keep: true }),
     patches: useQuery("overview.patches", {}, { every }),
     compliance: useQuery("overview.compliance", {}, { every }),

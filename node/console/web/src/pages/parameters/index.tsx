@@ -135,7 +135,7 @@ const NoMatches = () => (
 function NoParameters({ path }: { path: string }) {
   const where = path ? ` below ${path}` : "";
   return (
-    <Empty title={`No parameters that you can read${where}`}>
+    <Empty title={`No parameters${where}`} limited>
       <p>Parameters are versioned settings and secrets for applications and documents.</p>
       <Command words={["param", "put", `${path || "/app/"}port`, "8080"]} />
     </Empty>

@@ -116,7 +116,7 @@ export function Report({ id }: { id: string }) {
               columns={hostColumns}
               rowKey={(h) => h.ID}
               paging={Paging}
-              empty={<Empty title="The run reached no host that you can read" />}
+              empty={<Empty title="The run reached no host" limited />}
             />
           </>
         )}

@@ -7,6 +7,7 @@ import { type Column, Table } from "../../ui/Table";
 import { count, flag, number } from "../../ui/text";
 import { href, usePage, useParams } from "../../ui/url";
 import { Status, sentence, Time } from "../../ui/values";
+import { Summary } from "./Summary";
 import { hostsColumn, PatchPage, patchColumns, Sums } from "./shared";
 
 const verdicts = ["NON_COMPLIANT", "UNKNOWN", "COMPLIANT"];
@@ -88,6 +89,7 @@ export function ByHost() {
 
   return (
     <PatchPage tab="" command={["patch", "status", flag("--node", set), search.flags]} node={filtered ? set : undefined}>
+      <Summary maxAgeDays={search.request.MaxAgeDays} />
       <div class="row">
         {search.controls}
         <Choice

@@ -1,5 +1,6 @@
 import { Page } from "../../ui/Page";
 import { Empty } from "../../ui/states";
+import { Baseline, Baselines } from "./Baselines";
 import { ChangeHistory, CommandHistory, Rollouts } from "./History";
 import { Plan } from "./Plan";
 import { Report, Reports } from "./Reports";
@@ -16,6 +17,7 @@ const views = new Map([
   ["history", CommandHistory],
   ["changes", ChangeHistory],
   ["reports", Reports],
+  ["baselines", Baselines],
   ["snapshots", Snapshots],
   ["scan", Scan],
   ["plan", Plan],
@@ -23,6 +25,7 @@ const views = new Map([
 
 export function Patching({ path: [name = "", id] }: { path: string[] }) {
   if (name === "rollouts" && id) return <Rollout key={id} id={id} />;
+  if (name === "baselines" && id) return <Baseline name={id} />;
   if (name === "reports" && id) return <Report id={id} />;
 
   const View = views.get(name);

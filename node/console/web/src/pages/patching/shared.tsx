@@ -18,6 +18,7 @@ const tabs = [
   { id: "rollouts", title: "Rollouts", href: "/patching/rollouts" },
   { id: "history", title: "Commands", href: "/patching/history" },
   { id: "changes", title: "Package changes", href: "/patching/changes" },
+  { id: "baselines", title: "Baselines", href: "/patching/baselines" },
   { id: "snapshots", title: "Snapshots", href: "/patching/snapshots" },
 ];
 
@@ -56,13 +57,11 @@ export function PatchActions({ node }: { node: string }) {
   );
 }
 
-const maxSetLength = 120;
-
 /** Names hosts, and links to their patch status. */
-function HostSetLink({ hosts }: { hosts: HostSet }) {
+export function HostSetLink({ hosts, maxLength = 120 }: { hosts: HostSet; maxLength?: number }) {
   let text = hosts.Set;
-  if (text.length > maxSetLength) {
-    text = `${text.slice(0, maxSetLength)}… (${count(hosts.Count, "host")})`;
+  if (text.length > maxLength) {
+    text = `${text.slice(0, maxLength)}… (${count(hosts.Count, "host")})`;
   }
 
   if (hosts.Cut) return <span>{text}</span>;

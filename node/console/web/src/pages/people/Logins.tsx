@@ -65,7 +65,7 @@ export function Logins() {
             columns={[...leaseColumns, actions]}
             rowKey={(lease) => lease.Key}
             paging={page.Paging}
-            empty={<Empty title="No logins or temporary credentials that you can read" />}
+            empty={<Empty title="No logins or temporary credentials" limited />}
           />
         )}
       </Load>

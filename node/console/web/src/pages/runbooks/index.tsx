@@ -47,7 +47,7 @@ function RunbookList() {
               columns={columns}
               rowKey={(rb) => rb.Name}
               empty={
-                <Empty title="No runbooks that you can read">
+                <Empty title="No runbooks" limited>
                   <p>A runbook runs commands, checks and approvals in order, on the voters. </p>
                 </Empty>
               }

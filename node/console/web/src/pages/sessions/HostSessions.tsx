@@ -18,8 +18,8 @@ export function HostSessions({ host }: { host: FleetNodeView }) {
             list={list}
             oneHost
             empty={
-              <Empty title="No sessions on this host">
-                Shells, commands and file transfers that you may read are listed here.
+              <Empty title="No sessions on this host" limited>
+                Shells, commands and file transfers are listed here.
                 {!host.Removed && <Command words={["shell", host.Name || host.InstanceId]} />}
               </Empty>
             }

@@ -1,5 +1,6 @@
+import type { Terminal } from "@xterm/xterm";
 import { Pause, Play } from "lucide-preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { SessionsFrame } from "../../../api.gen";
 import { disconnected, type Problem } from "../../api/problem";
 import { Choice } from "../../ui/forms";
@@ -23,6 +24,35 @@ function skipPause(frames: readonly SessionsFrame[], time: number, end: number):
   return Math.max(time, next - longestPause);
 }
 
+/** A recording can have more rows than fit into the window. This scrolls their frame to the one that is being written. */
+function revealCursor(terminal: Terminal, screen: HTMLElement): void {
+  const frame = screen.parentElement as HTMLElement;
+  const rowHeight = screen.offsetHeight / terminal.rows;
+  const cursorBottom = (terminal.buffer.active.cursorY + 1) * rowHeight;
+  const padding = frame.scrollHeight - screen.offsetHeight;
+  frame.scrollTop = cursorBottom + padding - frame.clientHeight;
+}
+
+const minScreenHeight = 240;
+const marginBelowScreen = 16;
+
+/** Limits an element's height to the rest of the window below it. */
+function useFitIntoWindow() {
+  const ref = useRef<HTMLElement>(null);
+  const fit = () => {
+    if (!ref.current) return;
+    const top = ref.current.getBoundingClientRect().top + scrollY;
+    ref.current.style.maxHeight = `${Math.max(minScreenHeight, innerHeight - top - marginBelowScreen)}px`;
+  };
+
+  useLayoutEffect(() => {
+    fit();
+    addEventListener("resize", fit);
+    return () => removeEventListener("resize", fit);
+  }, []);
+  return ref;
+}
+
 /** Opens a read-only terminal for a recording, in the element that gets the ref screen. */
 function usePlayback(frames: readonly SessionsFrame[]) {
   const screen = useRef<HTMLDivElement>(null);
@@ -38,6 +68,7 @@ function usePlayback(frames: readonly SessionsFrame[]) {
         if (closed || !screen.current) return;
         const terminal = openTerminal(screen.current, { disableStdin: true });
         terminal.attachCustomKeyEventHandler(() => false); // the browser keeps Tab and Ctrl-C
+        terminal.onWriteParsed(() => screen.current && revealCursor(terminal, screen.current));
         close = () => terminal.dispose();
         setPlayback(new Playback(terminal, frames));
       },
@@ -55,6 +86,7 @@ function usePlayback(frames: readonly SessionsFrame[]) {
 
 export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
   const { screen, playback, problem } = usePlayback(frames);
+  const frame = useFitIntoWindow();
   const [time, setTime] = useState(0);
   const [paused, setPaused] = useState(false);
   const [speed, setSpeed] = useState("1");
@@ -116,7 +148,7 @@ export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
           Skip pauses
         </label>
       </div>
-      <section class="session-screen" aria-label="Replay" tabIndex={0}>
+      <section class="session-screen" aria-label="Replay" tabIndex={0} ref={frame}>
         <div class="terminal-screen" ref={screen} />
       </section>
     </>

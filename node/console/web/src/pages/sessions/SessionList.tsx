@@ -102,8 +102,8 @@ const NoMatches = () => (
 );
 
 const NoSessions = () => (
-  <Empty title="No sessions yet">
-    Shells, commands and file transfers that you may read are listed here.
+  <Empty title="No sessions" limited>
+    Shells, commands and file transfers are listed here.
     <Command words={["shell", "HOST"]} />
   </Empty>
 );

@@ -7,6 +7,7 @@ import { personalAccount } from "../../ui/names";
 import { Failure, Notice } from "../../ui/states";
 import { href } from "../../ui/url";
 import { endings } from "../sessions/endings";
+import { TouchKeys } from "./TouchKeys";
 import type { Tab } from "./tabs";
 
 /** A tab's terminal. Its session lasts as long as this is rendered. */
@@ -31,6 +32,7 @@ export function Pane({ tab, visible }: { tab: Tab; visible: boolean }) {
           </button>
         </Notice>
       )}
+      {tab.state.phase !== "ended" && <TouchKeys tab={tab} />}
       <div class="terminal-frame">
         <div class="terminal-screen" ref={screen} />
       </div>

@@ -34,6 +34,8 @@ interface State {
   code?: number;
   problem?: Problem;
   inputRejected?: boolean;
+  /** The Ctrl key on the screen is pressed, and applies to the next character. */
+  ctrlHeld?: boolean;
 }
 
 /** All tabs. It is set again whenever one of them changes. */
@@ -157,9 +159,35 @@ export class Tab {
     };
 
     bindKeys(terminal);
-    terminal.onData((text) => sendInput(new TextEncoder().encode(text)));
+    terminal.onData((text) => sendInput(new TextEncoder().encode(this.#applyCtrl(text))));
     terminal.onBinary((text) => sendInput(Uint8Array.from(text, (c) => c.charCodeAt(0))));
     terminal.onResize(({ cols, rows }) => this.#stream?.send({ Columns: cols, Rows: rows }));
+  }
+
+  /** Types what a key on the screen stands for. */
+  press(text: string): void {
+    this.#terminal?.input(text);
+    this.focus();
+  }
+
+  /** Full-screen programs ask for other sequences than shells do. */
+  pressArrow(final: string): void {
+    const prefix = this.#terminal?.modes.applicationCursorKeysMode ? "\x1bO" : "\x1b[";
+    this.press(prefix + final);
+  }
+
+  toggleCtrl(): void {
+    this.#update({ ctrlHeld: !this.state.ctrlHeld });
+    this.focus();
+  }
+
+  /** Turns "c" into Ctrl-C while the Ctrl key on the screen is pressed, and releases that key. */
+  #applyCtrl(text: string): string {
+    if (!this.state.ctrlHeld || text.length !== 1) return text;
+
+    this.#update({ ctrlHeld: false });
+    const hasControlCode = /[ @-_a-z]/.test(text);
+    return hasControlCode ? String.fromCharCode(text.charCodeAt(0) & 0x1f) : text;
   }
 
   /** Applies an event from the server. Each event has only one field set. */

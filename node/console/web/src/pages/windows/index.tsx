@@ -88,7 +88,7 @@ function WindowList() {
               columns={columns}
               rowKey={(w) => w.Name}
               empty={
-                <Empty title="No maintenance windows that you can read">
+                <Empty title="No maintenance windows" limited>
                   <p>A window patches hosts or runs commands on a schedule. </p>
                 </Empty>
               }
@@ -122,7 +122,7 @@ function FreezeList() {
               columns={[...freezeColumns, { title: "Actions", class: "actions", cell: actions }]}
               rowKey={(f) => f.Name}
               empty={
-                <Empty title="No change freezes that you can read">
+                <Empty title="No change freezes" limited>
                   <p>Windows do not start during a change freeze.</p>
                 </Empty>
               }

@@ -12,24 +12,24 @@ import (
 	"fleet/node/fleet"
 )
 
-// A hostCacheFixture's nth load returns n hosts.
-type hostCacheFixture struct {
-	hostCache
+// A cacheFixture's nth load returns n hosts.
+type cacheFixture struct {
+	cache[[]fleet.NodeView]
 	t        *testing.T
 	loadTime time.Duration
 	failure  error
 	loads    atomic.Int32
 }
 
-func withHostCache(t *testing.T, loadTime time.Duration, test func(*hostCacheFixture)) {
+func withCache(t *testing.T, loadTime time.Duration, test func(*cacheFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &hostCacheFixture{t: t, loadTime: loadTime}
+		f := &cacheFixture{t: t, loadTime: loadTime}
 		defer f.close()
 		test(f)
 	})
 }
 
-func (f *hostCacheFixture) load(ctx context.Context) ([]fleet.NodeView, error) {
+func (f *cacheFixture) load(ctx context.Context) ([]fleet.NodeView, error) {
 	n := f.loads.Add(1)
 	select {
 	case <-ctx.Done():
@@ -44,7 +44,7 @@ func (f *hostCacheFixture) load(ctx context.Context) ([]fleet.NodeView, error) {
 
 // want reads the cache, and checks how long that blocks and which load supplied the result. A
 // load of 0 expects an error.
-func (f *hostCacheFixture) want(load int, wait time.Duration) {
+func (f *cacheFixture) want(load int, wait time.Duration) {
 	f.t.Helper()
 	began := time.Now()
 	nodes, err := f.get(f.t.Context(), f.load)
@@ -53,15 +53,15 @@ func (f *hostCacheFixture) want(load int, wait time.Duration) {
 	}
 }
 
-func (f *hostCacheFixture) wantLoads(n int32) {
+func (f *cacheFixture) wantLoads(n int32) {
 	f.t.Helper()
 	if synctest.Wait(); f.loads.Load() != n {
 		f.t.Errorf("%d loads, want %d", f.loads.Load(), n)
 	}
 }
 
-func TestHostCacheLoadsOnceForConcurrentCallers(t *testing.T) {
-	withHostCache(t, time.Second, func(f *hostCacheFixture) {
+func TestCacheLoadsOnceForConcurrentCallers(t *testing.T) {
+	withCache(t, time.Second, func(f *cacheFixture) {
 		var callers sync.WaitGroup
 		for range 10 {
 			callers.Go(func() { f.want(1, time.Second) })
@@ -71,9 +71,9 @@ func TestHostCacheLoadsOnceForConcurrentCallers(t *testing.T) {
 	})
 }
 
-func TestHostCacheRefreshesInTheBackground(t *testing.T) {
-	for loadTime, age := range map[time.Duration]time.Duration{time.Millisecond: minHostAge, time.Second: 10 * time.Second, time.Minute: hostGrace} {
-		withHostCache(t, loadTime, func(f *hostCacheFixture) {
+func TestCacheRefreshesInTheBackground(t *testing.T) {
+	for loadTime, age := range map[time.Duration]time.Duration{time.Millisecond: minCacheAge, time.Second: 10 * time.Second, time.Minute: cacheGrace} {
+		withCache(t, loadTime, func(f *cacheFixture) {
 			f.want(1, loadTime)
 			time.Sleep(age)
 			f.want(1, 0)
@@ -88,19 +88,19 @@ func TestHostCacheRefreshesInTheBackground(t *testing.T) {
 	}
 }
 
-func TestHostCacheReturnsNoOldList(t *testing.T) {
-	withHostCache(t, time.Millisecond, func(f *hostCacheFixture) {
+func TestCacheReturnsNoOldList(t *testing.T) {
+	withCache(t, time.Millisecond, func(f *cacheFixture) {
 		f.want(1, time.Millisecond)
-		time.Sleep(minHostAge + hostGrace + 1)
+		time.Sleep(minCacheAge + cacheGrace + 1)
 		f.wantLoads(1)
 		f.want(2, time.Millisecond)
 	})
 }
 
-func TestHostCacheIgnoresALoadFromBeforeAChange(t *testing.T) {
-	withHostCache(t, time.Second, func(f *hostCacheFixture) {
+func TestCacheIgnoresALoadFromBeforeAChange(t *testing.T) {
+	withCache(t, time.Second, func(f *cacheFixture) {
 		f.want(1, time.Second)
-		time.Sleep(hostGrace)
+		time.Sleep(cacheGrace)
 		f.want(1, 0) // starts the second load
 		f.wantLoads(2)
 
@@ -109,11 +109,11 @@ func TestHostCacheIgnoresALoadFromBeforeAChange(t *testing.T) {
 	})
 }
 
-func TestHostCacheDropsTheListAfterAnError(t *testing.T) {
-	withHostCache(t, time.Millisecond, func(f *hostCacheFixture) {
+func TestCacheDropsTheListAfterAnError(t *testing.T) {
+	withCache(t, time.Millisecond, func(f *cacheFixture) {
 		f.want(1, time.Millisecond)
 		f.failure = fleet.Errorf(fleet.Denied, "revoked")
-		time.Sleep(minHostAge + 1)
+		time.Sleep(minCacheAge + 1)
 		f.want(1, 0)
 		time.Sleep(time.Second)
 		f.want(0, time.Millisecond)
@@ -123,8 +123,8 @@ func TestHostCacheDropsTheListAfterAnError(t *testing.T) {
 }
 
 // The page cancels its request on every keystroke.
-func TestHostCacheLoadOutlivesItsRequest(t *testing.T) {
-	withHostCache(t, 3*time.Second, func(f *hostCacheFixture) {
+func TestCacheLoadOutlivesItsRequest(t *testing.T) {
+	withCache(t, 3*time.Second, func(f *cacheFixture) {
 		ctx, cancel := context.WithTimeout(f.t.Context(), time.Second)
 		defer cancel()
 		if _, err := f.get(ctx, f.load); !errors.Is(err, context.DeadlineExceeded) {
@@ -134,8 +134,8 @@ func TestHostCacheLoadOutlivesItsRequest(t *testing.T) {
 	})
 }
 
-func TestHostCacheCloseEndsTheLoad(t *testing.T) {
-	withHostCache(t, time.Hour, func(f *hostCacheFixture) {
+func TestCacheCloseEndsTheLoad(t *testing.T) {
+	withCache(t, time.Hour, func(f *cacheFixture) {
 		f.failure = context.Canceled
 		var caller sync.WaitGroup
 		caller.Go(func() { f.want(0, time.Second) })
@@ -145,16 +145,16 @@ func TestHostCacheCloseEndsTheLoad(t *testing.T) {
 	})
 }
 
-func TestHostCacheDropsOutdatedList(t *testing.T) {
-	withHostCache(t, 0, func(f *hostCacheFixture) {
+func TestCacheDropsOutdatedList(t *testing.T) {
+	withCache(t, 0, func(f *cacheFixture) {
 		f.want(1, 0)
 		for _, step := range []struct {
 			wait time.Duration
 			kept int
-		}{{minHostAge + hostGrace, 1}, {time.Second, 0}} {
+		}{{minCacheAge + cacheGrace, 1}, {time.Second, 0}} {
 			time.Sleep(step.wait)
-			if f.dropOutdated(); len(f.nodes) != step.kept {
-				f.t.Errorf("%d hosts are kept, want %d", len(f.nodes), step.kept)
+			if f.dropOutdated(); len(f.value) != step.kept {
+				f.t.Errorf("%d hosts are kept, want %d", len(f.value), step.kept)
 			}
 		}
 		f.want(2, 0)
