@@ -97,7 +97,7 @@ ln -s "$(cd "$(dirname "$fleet")" && pwd)/$(basename "$fleet")" "$dir/bin/fleet"
 # shellcheck disable=SC1091
 . "$dir/env"
 
-say "Adding labels, a document, parameters, a secret and a compliance rule"
+say "Adding labels, a document, parameters, a secret, a compliance rule, desired state and a window"
 cat >"$dir/greet.yaml" <<'YAML'
 schemaVersion: "2.2"
 description: Print a greeting and a stored parameter
@@ -125,7 +125,14 @@ web=$(fleet node ls | awk 'NR == 2 { first = $1 } NR == 3 { print first "," $1 }
 	fleet document put "$dir/greet.yaml"
 	fleet inventory collect
 	fleet rule put "$dir/has-role.sql"
+	fleet window put weekly-report --schedule 'cron(0 2 ? * SUN *)' --duration 1h --label role=db -- df -h
 } >/dev/null
+
+# Each web host needs a file of its own. One loses it, so that the console has a real problem to show.
+for id in $(fleet node ls --label role=web -o name); do touch "$dir/app-$id.conf"; done
+fleet state put app-config --label role=web --yes -- "ls $(printf %q "$dir")/app-\$FLEET_NODE_ID.conf" >>"$dir/fleet.log" 2>&1
+rm "$dir/app-$id.conf"
+fleet state run app-config --yes >>"$dir/fleet.log" 2>&1 || [ $? = 2 ]
 
 # The demo's hosts are this machine, so the example is about one of its packages.
 IFS=, read -r system version source < <(fleet query -o csv "SELECT PlatformId, PlatformVersion, Source FROM instance JOIN application USING (node_id)
@@ -169,7 +176,12 @@ case $(getent passwd "$(id -u)" 2>/dev/null) in
 esac
 
 if [ "${DEMO_ONCE:-}" = 1 ]; then
-	for line in "${commands[@]}"; do show "$line"; done
+	for line in "${commands[@]}"; do
+		case $line in
+		"fleet compliance") show "$line" || [ $? = 2 ] ;; # it finds that problem
+		*) show "$line" ;;
+		esac
+	done
 	say "Done; stopping the fleet"
 	exit 0
 fi
@@ -181,6 +193,8 @@ printf '    %s\n' ". $(printf %q "$dir/env")" "$console" "${commands[@]}"
 cat <<TEXT
 
 Every node is this machine: commands really run here, as $(id -un).
+One web host has lost a file on purpose, so the association app-config fails on it.
+Patches are unknown, because a scan needs root and refreshes this machine's package lists.
 Press Ctrl-C to stop the fleet and delete $dir.
 TEXT
 trap 'exit 0' INT
