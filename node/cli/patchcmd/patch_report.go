@@ -3,6 +3,8 @@ package patchcmd
 import (
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +18,7 @@ import (
 	"fleet/node/operator/patchreport"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/nodeset"
 	"fleet/node/spec/window"
 )
 
@@ -156,6 +159,26 @@ func printPatchReport(env *cmdenv.Env, c *cli.Context, report *patchreport.Repor
 				t.Add(name, outcome, display.JoinNonEmpty("; ", cause, changes, leftToDo))
 			}
 			t.Write(w)
+			writeLongCauses(w, r.Hosts)
 		}
 	}})
+}
+
+// writeLongCauses repeats the causes that a terminal's table may have cut, because the reader needs
+// their end too.
+func writeLongCauses(w io.Writer, hosts []patchreport.Host) {
+	terminal, ok := w.(display.Terminal)
+	if !ok || terminal.Columns() <= 0 {
+		return
+	}
+
+	names := map[string][]string{} // by cause
+	for _, h := range hosts {
+		if len(h.Cause) > terminal.Columns()*2/3 {
+			names[h.Cause] = append(names[h.Cause], h.Name)
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(names)) {
+		fmt.Fprintf(w, "\n%s\n", display.EscapeCell(nodeset.Fold(names[cause])+"  "+cause))
+	}
 }

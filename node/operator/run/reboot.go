@@ -76,16 +76,20 @@ func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *tar
 	return append(notes, rebootWarnings(targets.NamesByID(hosts.Nodes), all, asked)...), nil
 }
 
-// rebootWarnings describes the selected hosts on untested platforms, and the offline hosts that
+// rebootWarnings describes the selected hosts on untested platforms, a selected only voter, and the offline hosts that
 // share the quorum or a cluster with a selected one. all is the node list at the time asked.
 //
 // A cluster is a group of redundant hosts with the same fleet.ClusterLabel. Rebooting one member
 // while another is offline can take their service down.
 func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, asked time.Time) []string {
 	rebootsVoter := false
+	voters := 0
 	affected := map[string]bool{} // clusters with a selected member
 	limited := map[string]bool{}  // clusters with fleet.MaxDownLabel
 	for _, n := range all {
+		if n.Role == fleet.RoleNameVoter {
+			voters++
+		}
 		cluster := n.Labels[fleet.ClusterLabel]
 		if _, ok := n.Labels[fleet.MaxDownLabel]; ok {
 			limited[cluster] = true
@@ -104,6 +108,9 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 		isLinux := n.Platform == ""
 		if _, ok := selected[n.InstanceId]; ok && !isLinux {
 			warn(n, "rebooting has never been tested on "+n.Platform+"; try a spare host first")
+		}
+		if rebootsVoter && voters == 1 && n.Role == fleet.RoleNameVoter {
+			warn(n, "the only voter; the fleet accepts no commands until it is back")
 		}
 		if n.PingStatus == fleet.PingOnline && !targets.MissedHeartbeat(n, asked) {
 			continue

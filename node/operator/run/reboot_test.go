@@ -64,3 +64,14 @@ func TestRebootWarnings(t *testing.T) {
 		}
 	}
 }
+
+func TestRebootOfTheOnlyVoter(t *testing.T) {
+	now := time.Now()
+	voter := fleet.NodeView{InstanceId: "id", Name: "ctl1", Role: fleet.RoleNameVoter, PingStatus: fleet.PingOnline, LastPing: fleet.InstantOf(now.UnixNano())}
+
+	got := rebootWarnings(map[fleet.NodeID]string{"id": "ctl1"}, []fleet.NodeView{voter}, now)
+
+	if want := []string{"ctl1: the only voter; the fleet accepts no commands until it is back"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
