@@ -165,7 +165,7 @@ func (c *caller) captureTimes(ctx context.Context, id fleet.NodeID) (map[string]
 
 // collectInventory makes a host report its inventory now.
 func collectInventory(ctx context.Context, c *caller, req hostRef) (none, error) {
-	defer c.conditions.invalidate()
+	defer c.problems.invalidate()
 	result, err := query.Collect(ctx, c.api, []fleet.NodeView{{InstanceId: req.ID}})
 	if err != nil {
 		return none{}, err

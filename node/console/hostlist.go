@@ -15,7 +15,6 @@ import (
 	"fleet/node/operator/condition"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/policy"
 )
 
 // allHosts returns the hosts that the caller can read, by name. They may be some seconds
@@ -53,30 +52,43 @@ type hostConditions struct {
 }
 
 // allConditions returns the conditions of the hosts that the caller can read. Do not modify them.
-func (c *caller) allConditions(ctx context.Context) (hostConditions, error) {
-	return c.conditions.get(ctx, func(ctx context.Context) (all hostConditions, _ error) {
-		if err := c.predictDenial(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
-			return all, err
-		}
+func (c *caller) allConditions(ctx context.Context) (all hostConditions, _ error) {
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.Go(func() (err error) {
+		all.hosts, err = c.allProblems(ctx)
+		return err
+	})
+	reads.Go(func() (err error) {
+		all.patches, err = c.allPatchStates(ctx)
+		return err
+	})
 
-		var digests []patching.HostDigest
-		reads, ctx := errgroup.WithContext(ctx)
-		reads.Go(func() (err error) {
-			all.hosts, err = condition.Read(ctx, c.api)
-			return err
-		})
-		reads.Go(func() (err error) {
-			digests, err = patching.Digests(ctx, c.api, c.allHosts, time.Now())
-			return err
-		})
-		if err := reads.Wait(); err != nil {
-			return hostConditions{}, err
-		}
+	if err := reads.Wait(); err != nil {
+		return hostConditions{}, err
+	}
+	return all, nil
+}
 
-		all.patches = make(map[fleet.NodeID]*patching.HostDigest, len(digests))
+func (c *caller) allProblems(ctx context.Context) (map[fleet.NodeID]*condition.Host, error) {
+	return c.problems.get(ctx, func(ctx context.Context) (map[fleet.NodeID]*condition.Host, error) {
+		if err := complianceCheckAccess(ctx, c); err != nil {
+			return nil, err
+		}
+		return condition.Read(ctx, c.api)
+	})
+}
+
+func (c *caller) allPatchStates(ctx context.Context) (map[fleet.NodeID]*patching.HostDigest, error) {
+	return c.patchStates.get(ctx, func(ctx context.Context) (map[fleet.NodeID]*patching.HostDigest, error) {
+		if err := complianceCheckAccess(ctx, c); err != nil {
+			return nil, err
+		}
+		digests, err := patching.Digests(ctx, c.api, c.allHosts, time.Now())
+
+		byID := make(map[fleet.NodeID]*patching.HostDigest, len(digests))
 		for i := range digests {
-			all.patches[digests[i].ID] = &digests[i]
+			byID[digests[i].ID] = &digests[i]
 		}
-		return all, nil
+		return byID, err
 	})
 }

@@ -35,7 +35,7 @@ type hostRow struct {
 
 	System   string
 	Patches  string // one of the patch states
-	Reboot   bool   // it is pending. If Patches is unknown, so is this
+	Reboot   bool   // it is pending. This is unknown if Patches is, or if the host is offline
 	Problems []condition.Problem
 	Doubt    string // why it may have other problems
 }
@@ -60,18 +60,22 @@ func (all hostConditions) rowOf(n *fleet.NodeView) hostRow {
 
 	// The list of hosts can be newer than their conditions.
 	if n.PingStatus != fleet.PingOnline {
-		row.Patches, row.Reboot = patchesUnknown, false
+		if row.Patches == patchesComplete {
+			row.Patches = patchesUnknown
+		}
+		row.Reboot = false
 		row.Doubt = cmp.Or(row.Doubt, "the host is offline")
 	}
 	slices.SortStableFunc(row.Problems, condition.SevereFirst)
 	return row
 }
 
+// patchStateOf keeps what an offline host was last missing, because going offline installs nothing.
 func patchStateOf(d *patching.HostDigest) string {
 	switch {
-	case d.Critical:
+	case d.LastCritical:
 		return patchesCritical
-	case d.Verdict == patching.NonCompliant:
+	case d.LastVerdict == patching.NonCompliant:
 		return patchesMissing
 	case d.Verdict == patching.Compliant:
 		return patchesComplete

@@ -38,11 +38,11 @@ func exampleHosts() ([]fleet.NodeView, hostConditions) {
 			"reboot":   {System: "Debian 12"},
 		},
 		patches: map[fleet.NodeID]*patching.HostDigest{
-			"critical": {Verdict: patching.NonCompliant, Critical: true},
+			"critical": {Verdict: patching.Unknown, LastVerdict: patching.NonCompliant, LastCritical: true}, // it has stopped reporting
 			"full":     {Verdict: patching.Unknown},
 			"healthy":  {Verdict: patching.Compliant},
 			"offline":  {Verdict: patching.Compliant},
-			"reboot":   {Verdict: patching.NonCompliant, Reboot: true},
+			"reboot":   {Verdict: patching.NonCompliant, LastVerdict: patching.NonCompliant, Reboot: true},
 		},
 	}
 }

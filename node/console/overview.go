@@ -5,17 +5,14 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
-	"fleet/node/operator/attention"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/windows"
-	"fleet/node/spec/warning"
 )
 
 // Each data source of the overview has its own route, so that one failure does not affect the others.
@@ -223,47 +220,4 @@ func overviewReadAssociations(ctx context.Context, c *caller, _ none) (a overvie
 	slices.Sort(failedOn)
 	a.FailedOn = slices.Compact(failedOn)
 	return a, nil
-}
-
-// overviewItem is an item whose list of hosts is folded and bounded.
-type overviewItem struct {
-	Item  attention.Item
-	Hosts hostSet
-}
-
-type overviewAttention struct {
-	Items     []overviewItem
-	Unchecked []attention.Gap
-	Hidden    []string
-	Silenced  int
-}
-
-func overviewReadAttention(ctx context.Context, c *caller, _ none) (overviewAttention, error) {
-	r := attention.Check(ctx, c.api)
-	if r.Err != nil {
-		return overviewAttention{}, r.Err // so that a lost quorum leads to a stale read, and a rejected key to a logout
-	}
-
-	items := operator.Map(r.Items, func(item attention.Item) overviewItem {
-		hosts := hostSetOf(item.Hosts, overviewMaxSet)
-		item.Hosts = nil
-		return overviewItem{Item: withShortTitle(item), Hosts: hosts}
-	})
-	return overviewAttention{Items: items, Unchecked: r.Unchecked, Hidden: r.Hidden, Silenced: r.Silenced}, nil
-}
-
-// withShortTitle gives the item of a warning the title of its code. The message, which can be a long
-// error, becomes the detail.
-func withShortTitle(item attention.Item) attention.Item {
-	if item.Kind != attention.StatusWarning {
-		return item
-	}
-
-	kind, known := warning.Of(item.WarningCode)
-	if !known {
-		kind.Title = "A warning from a newer release"
-	}
-	item.Detail = strings.TrimSuffix(item.Title, ": "+kind.Title) // some messages have only hosts and this title
-	item.Title = kind.Title
-	return item
 }

@@ -8,6 +8,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/approvals"
+	"fleet/node/operator/condition"
+	"fleet/node/operator/patching"
 )
 
 // The kinds of client, for the parameter stale of Config.Connect.
@@ -21,9 +23,10 @@ type user struct {
 	cfg  Config
 	live *client.Client
 
-	hosts      cache[[]fleet.NodeView]
-	conditions cache[hostConditions]
-	named      cache[searchIndex]
+	hosts       cache[[]fleet.NodeView]
+	problems    cache[map[fleet.NodeID]*condition.Host]
+	patchStates cache[map[fleet.NodeID]*patching.HostDigest]
+	named       cache[searchIndex]
 
 	// An approved access request yields a lease: a temporary credential with other permissions. Each
 	// lease gets a user of its own, so that it shares no clients or cached hosts with this one.
@@ -66,7 +69,8 @@ func newUser(ctx context.Context, cfg Config) (*user, error) {
 func (u *user) close() {
 	u.stopPreload()
 	u.hosts.close()
-	u.conditions.close()
+	u.problems.close()
+	u.patchStates.close()
 	u.named.close()
 	for _, held := range u.holders.Range {
 		held.(*user).close()
@@ -77,7 +81,8 @@ func (u *user) close() {
 // dropOutdated frees the cached data that would no longer be used.
 func (u *user) dropOutdated() {
 	u.hosts.dropOutdated()
-	u.conditions.dropOutdated()
+	u.problems.dropOutdated()
+	u.patchStates.dropOutdated()
 	u.named.dropOutdated()
 }
 

@@ -135,9 +135,10 @@ ApprovalRules: [{Name: lab-secure, ComplianceLevel: CRITICAL}]
 	p.desk.Fleet("node", "label", "host2", "role=web").OK()
 
 	// The inventory omits the file systems that the kernel marks "nodev", and a lab host has no others.
-	const mountFullDisk = `set -e
-		sed 's/^nodev\ttmpfs/\ttmpfs/' /proc/filesystems >/root/filesystems; mount --bind /root/filesystems /proc/filesystems
-		mkdir -p /srv/data; mount -t tmpfs -o size=1m data /srv/data; head -c 1m /dev/zero >/srv/data/dump`
+	for _, h := range p.hosts {
+		h.Sh(`sed 's/^nodev\ttmpfs/\ttmpfs/' /proc/filesystems >/root/filesystems && mount --bind /root/filesystems /proc/filesystems`).OK()
+	}
+	const mountFullDisk = "set -e; mkdir -p /srv/data; mount -t tmpfs -o size=1m data /srv/data; head -c 1m /dev/zero >/srv/data/dump"
 	withFullDisk.Sh(mountFullDisk).OK()
 	withDVD.Sh(mountFullDisk + "; mount -o remount,ro /srv/data").OK()
 	withFailedService.Sh("! systemd-run --wait --unit export false").OK()

@@ -146,9 +146,9 @@ func titles(items []Item) string {
 // add appends an item.
 func (r *Report) add(item Item) { r.Items = append(r.Items, item) }
 
-// addHosts appends an item about some hosts, unless there are none. The title "offline" becomes
+// AddHosts appends an item about some hosts, unless there are none. The title "offline" becomes
 // "3 hosts offline".
-func (r *Report) addHosts(names []string, item Item) {
+func (r *Report) AddHosts(names []string, item Item) {
 	if len(names) == 0 {
 		return
 	}

@@ -214,7 +214,11 @@ func (f *facts) judge(r *Report) {
 		r.addRun(RunbookRun, "runbook", v.Last, silences)
 	}
 	r.addCommands(f.commands, f.moreCommands)
+	r.Sort()
+}
 
+// Sort puts the most urgent items first.
+func (r *Report) Sort() {
 	slices.SortStableFunc(r.Items, func(a, b Item) int {
 		return slices.Index(mostUrgentFirst, a.Level) - slices.Index(mostUrgentFirst, b.Level)
 	})

@@ -13,9 +13,9 @@ func (r *Report) addPatches(hosts []patching.HostDigest, excused excusedHosts) {
 	names := map[Kind][]string{}
 	for _, h := range hosts {
 		// An absent host is unknown, which must not hide what it last reported.
-		verdict := h.Verdict
+		verdict, critical := h.Verdict, h.Critical
 		if excused[h.ID] {
-			verdict = h.LastVerdict
+			verdict, critical = h.LastVerdict, h.LastCritical
 		}
 
 		if h.OutOfService {
@@ -25,7 +25,7 @@ func (r *Report) addPatches(hosts []patching.HostDigest, excused excusedHosts) {
 			names[RebootNeeded] = append(names[RebootNeeded], h.Name)
 		}
 		switch {
-		case h.Critical:
+		case critical:
 			names[CriticalPatches] = append(names[CriticalPatches], h.Name)
 		case verdict == patching.NonCompliant:
 			names[NotPatched] = append(names[NotPatched], h.Name)
@@ -35,7 +35,7 @@ func (r *Report) addPatches(hosts []patching.HostDigest, excused excusedHosts) {
 	}
 
 	add := func(kind Kind, level Level, title, remedy string) {
-		r.addHosts(names[kind], Item{Kind: kind, Level: level, Title: title, Remedy: remedy})
+		r.AddHosts(names[kind], Item{Kind: kind, Level: level, Title: title, Remedy: remedy})
 	}
 	add(OutOfService, Severe, "drained or with a stopped service after patching", "fleet patch status")
 	add(CriticalPatches, Severe, "missing critical patches", "fleet patch status")
@@ -68,7 +68,7 @@ func (r *Report) addRule(s *compliance.Standing, excused excusedHosts) {
 		if len(s.NonCompliant) == 1 {
 			item.Title = "violates " + s.Rule
 		}
-		r.addHosts(s.NonCompliant, item)
+		r.AddHosts(s.NonCompliant, item)
 
 	default:
 		var unknown []string
@@ -79,6 +79,6 @@ func (r *Report) addRule(s *compliance.Standing, excused excusedHosts) {
 		}
 		item.Kind, item.Level = RuleUnknown, Unknown
 		item.Title = "without current data for " + s.Rule
-		r.addHosts(unknown, item)
+		r.AddHosts(unknown, item)
 	}
 }

@@ -107,10 +107,10 @@ func (r *Report) addAbsentHosts(absent []fleet.NodeView, now fleet.Instant, sile
 	}
 
 	code, remedy := warning.HostOffline.Code, warning.HostOffline.Remedy
-	r.addHosts(lost, Item{Kind: HostsOffline, Level: Severe, Title: "offline", WarningCode: code, Remedy: remedy})
-	r.addHosts(flapping, Item{Kind: HostsOffline, Level: Severe, Title: "repeatedly offline", WarningCode: code, Remedy: remedy})
-	r.addHosts(unheard, Item{Kind: HostsUnheard, Level: Unknown, Title: "not heard from since the voters started", WarningCode: code, Remedy: remedy})
-	r.addHosts(rebooting, Item{
+	r.AddHosts(lost, Item{Kind: HostsOffline, Level: Severe, Title: "offline", WarningCode: code, Remedy: remedy})
+	r.AddHosts(flapping, Item{Kind: HostsOffline, Level: Severe, Title: "repeatedly offline", WarningCode: code, Remedy: remedy})
+	r.AddHosts(unheard, Item{Kind: HostsUnheard, Level: Unknown, Title: "not heard from since the voters started", WarningCode: code, Remedy: remedy})
+	r.AddHosts(rebooting, Item{
 		Kind: HostsOffline, Level: Notice, WarningCode: code,
 		Title:  fmt.Sprintf("offline for less than %.0f minutes", liveness.RebootGrace.Minutes()),
 		Remedy: "if this is not a reboot, " + remedy,

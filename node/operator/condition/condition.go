@@ -23,35 +23,64 @@ type Host struct {
 	Doubt    string    // why it may have other problems; empty if its data is current
 }
 
-// systemsQuery has one row for each system, however many hosts there are.
-const systemsQuery = `SELECT group_concat(node_id) AS hosts, PlatformName, PlatformVersion FROM instance GROUP BY 2, 3 ORDER BY 2, 3`
+// These queries have few rows, however many hosts there are. The column "hosts" lists their IDs.
+const (
+	systemsQuery  = `SELECT group_concat(node_id) AS hosts, PlatformName, PlatformVersion FROM instance GROUP BY 2, 3 ORDER BY 2, 3`
+	measuredQuery = `SELECT group_concat(DISTINCT node_id) AS hosts FROM mount WHERE UsedPercent IS NOT NULL`
+)
 
 // Read returns the condition of each host that the caller can read. A host for which the result has
 // no entry is unknown: it has joined since.
 func Read(ctx context.Context, api *client.Client) (map[fleet.NodeID]*Host, error) {
-	var systems []patchspec.Row
-	reads, readCtx := errgroup.WithContext(ctx)
-	reads.Go(func() error {
-		_, err := query.EachRow(readCtx, api, systemsQuery, today, func(row patchspec.Row) { systems = append(systems, row) })
+	var all hosts
+	var systems, measured map[fleet.NodeID]patchspec.Row
+
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.Go(func() (err error) {
+		all, err = readProblems(ctx, api, "")
 		return err
 	})
-
-	var all hosts
 	reads.Go(func() (err error) {
-		all, err = readProblems(readCtx, api, "")
+		systems, err = readGrouped(ctx, api, systemsQuery)
+		return err
+	})
+	reads.Go(func() (err error) {
+		measured, err = readGrouped(ctx, api, measuredQuery)
 		return err
 	})
 	if err := reads.Wait(); err != nil {
 		return nil, err
 	}
 
-	for _, row := range systems {
-		name := systemName(row["PlatformName"], row["PlatformVersion"])
-		for id := range strings.SplitSeq(row["hosts"], ",") {
-			all.of(fleet.NodeID(id)).System = name
+	for id, row := range systems {
+		all.of(id).System = systemName(row["PlatformName"], row["PlatformVersion"])
+	}
+	for id, h := range all {
+		if measured[id] == nil && h.Doubt == "" { // as in a container, whose root is an overlay
+			h.Doubt = "no file system could be measured"
 		}
 	}
 	return all, nil
+}
+
+// readGrouped runs a query with the column "hosts", and returns the row of each host.
+func readGrouped(ctx context.Context, api *client.Client, sql string) (map[fleet.NodeID]patchspec.Row, error) {
+	result, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: sql, MaxRows: fleet.MaxHosts, RowsOnly: true})
+	if err != nil {
+		return nil, err
+	}
+
+	rows := map[fleet.NodeID]patchspec.Row{}
+	for _, cells := range query.Texts(result) {
+		row := patchspec.Row{}
+		for i, column := range result.Columns {
+			row[column] = cells[i]
+		}
+		for _, id := range strings.FieldsFunc(row["hosts"], func(r rune) bool { return r == ',' }) {
+			rows[fleet.NodeID(id)] = row
+		}
+	}
+	return rows, nil
 }
 
 // ProblemsOf returns the problems of one host, the severe ones first.

@@ -28,6 +28,7 @@ type HostDigest struct {
 	Scanned      bool   // it has a report, even if that is not current
 	OutOfService bool   // patching has left it drained, or has stopped a service
 	LastVerdict  string // what Verdict would be if the host were still reporting
+	LastCritical bool   // likewise for Critical
 }
 
 // digestQuery groups the hosts by the columns of patch_summary that a digest depends on, so that
@@ -112,6 +113,7 @@ func digestOf(h *Host, lacksCritical bool) HostDigest {
 	reporting := *h
 	reporting.Silent = false
 	d.LastVerdict = reporting.Verdict()
+	d.LastCritical = d.LastVerdict == NonCompliant && lacksCritical
 	return d
 }
 

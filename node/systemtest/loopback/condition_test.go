@@ -18,11 +18,13 @@ func TestConditionOfHosts(t *testing.T) {
 		mounts   []inventoryspec.Mount // nil if the host has not reported them
 		services []inventoryspec.Service
 		want     []condition.Problem
+		unknown  bool
 	}{
 		{name: "healthy", mounts: []inventoryspec.Mount{root}, services: []inventoryspec.Service{{Name: "old.service", Status: "Stopped"}}},
 		{name: "a DVD", mounts: []inventoryspec.Mount{root, {Path: "/media/dvd", Options: "ro,relatime", UsedPercent: "100"}}},
 		{name: "an unmeasured share", mounts: []inventoryspec.Mount{root, {Path: "/home", Options: "rw"}}},
-		{name: "no report of its disks"},
+		{name: "no report of its disks", unknown: true},
+		{name: "only a share", mounts: []inventoryspec.Mount{{Path: "/home", Options: "rw"}}, unknown: true},
 		{
 			name:   "nearly full, without options as on Windows",
 			mounts: []inventoryspec.Mount{{Path: `C:\`, UsedPercent: "90"}},
@@ -66,7 +68,7 @@ func TestConditionOfHosts(t *testing.T) {
 		if got.System != "Debian 12" || !reflect.DeepEqual(got.Problems, c.want) {
 			t.Errorf("%s: got %+v, want the problems %+v", c.name, got, c.want)
 		}
-		if lacksData := c.mounts == nil; (got.Doubt != "") != lacksData {
+		if (got.Doubt != "") != c.unknown {
 			t.Errorf("%s: the doubt is %q", c.name, got.Doubt)
 		}
 

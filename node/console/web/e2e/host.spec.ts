@@ -95,6 +95,7 @@ test("a scoped operator sees only their hosts", async ({ page, admin, logInAs })
   const name = unique("host");
   const { url } = await logInAs(await admin.operator(name, "--may SendCommand --label role=db"));
   await page.goto(`${url}/hosts/node16`);
+  await expect(reading(page, "Desired state"), "the role hides associations").toHaveText("Unknown");
   await expect(fact(page, "Kernel")).toHaveText(await admin.run("uname -r"));
   await page.goto(`${url}/hosts/node05/inventory`);
   await expect(page.getByRole("alert")).toContainText("Permission denied");

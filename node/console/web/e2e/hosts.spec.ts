@@ -54,7 +54,9 @@ test("rows are sorted, selected and labeled, and a changed filter clears the sel
   await admin.run(`fleet node label node16,node19 ${key}-`);
 
   await button(selection, "Select all 5").click();
-  await expect(selection.getByRole("link", { name: "Patch" })).toHaveAttribute("href", "/patching/plan?node=node%5B16-20%5D");
+  await admin.run("fleet node label node20 role=cache");
+  await expect(selection, "a host that has left the list").toContainText("4 hosts selected");
+  await admin.run("fleet node label node20 role=db");
   await button(page, "Patches unknown 5").click();
   await expect(selection).toHaveCount(0);
   await button(page, "Critical patches 0").click();

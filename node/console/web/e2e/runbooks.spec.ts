@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "@playwright/test";
 import { type Shell, startFleet } from "./fleet";
-import { expect, inspect, markup, rows, test as shared, shownCommand, unique } from "./test";
+import { expect, inspect, markup, openPage, rows, test as shared, shownCommand, unique } from "./test";
 
 // With their own fleet, these tests run beside the others.
 const test = shared.extend({
@@ -69,7 +69,7 @@ test(
       ],
       outputs: ["ask.ApprovalStatus"],
     });
-    await page.getByRole("link", { name: "Runbooks" }).click();
+    await openPage(page, "Runbooks");
     await expect(rows(page, "Runbooks").filter({ hasText: name })).toContainText(markup);
     await inspect(page, "runbooks");
     await page.getByRole("link", { name, exact: true }).click();
@@ -105,7 +105,8 @@ test(
     expect(refusal.Kind).toBe("denied");
 
     const { url } = await logInAs(approver);
-    await page.getByRole("link", { name: "Approvals 1" }).click();
+    await expect(page.getByRole("button", { name: "Access 1" })).toBeVisible();
+    await openPage(page, "Approvals");
     await expect(rows(page, "Requests")).toContainText([`${requester} wants a run of runbook ${name}${markup}\\u202e0 of 1You`]);
     await inspect(page, "approvals");
     await page.getByRole("link", { name: `Runbook ${name}` }).click();

@@ -38,6 +38,7 @@ test("one search finds hosts, commands, people, definitions and pages, within th
       for (const [text, url] of [
         [commandID.slice(0, 8), `/commands/${commandID}`],
         ["secrets", "/parameters"],
+        ["full disk", "only=problems"],
         ["node07", "/hosts/mi-"],
       ] as const) {
         await page.keyboard.press("Control+k");

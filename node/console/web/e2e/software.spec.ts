@@ -57,5 +57,5 @@ test("a hardening scan is started with stored content", async ({ page, admin }) 
   await button(page, "Scan").click();
   await expect(page.locator(".page-head .status")).toHaveText("Success");
   await expect.poll(() => admin.run("fleet hardening ls -o csv")).toMatch(/^node09,base,NON_COMPLIANT,/im);
-  await admin.run(`fleet hardening rm node09 --profile Base; fleet hardening content rm ${content}`);
+  await admin.run(`fleet hardening rm --node node09 --profile Base; fleet hardening content rm ${content}`);
 });

@@ -72,8 +72,11 @@ test("the patching page opens with the summary of fleet patch status", async ({ 
 });
 
 test("a full disk is found, and its problem ends when space is freed", async ({ page, admin }) => {
-  await page.goto("/hosts");
-  await button(page, "Problems 2").click();
+  await page.goto("/");
+  await expect(page.getByRole("link", { name: "1 host with a failed service" })).toBeVisible();
+  await inspect(page, "morning-overview");
+  await page.getByRole("link", { name: "1 host with a full disk" }).click();
+  await expect(names(page)).toHaveText(["host3", "host4"]);
   await row(page, "Disk full").getByRole("link", { name: "host3" }).click();
 
   await expect(problem(page, "Disk full")).toContainText("/srv/data is 100% full");

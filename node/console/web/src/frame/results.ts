@@ -53,14 +53,24 @@ export function groupOf({ Kind, Hits, Total, Problem }: SearchGroup, text: strin
   return { title, results, total: Total, all: list && href([list], { q: text }), problem: Problem };
 }
 
-/** Finds the pages that have a word starting with each word of the text. Without a text, it lists all. */
-export function pageGroup(areas: readonly Area[], text: string): Group {
-  const wordsOf = (text: string) => text.toLowerCase().split(/\s+/);
-  const matches = (area: Area) => {
-    const own = wordsOf(`${area.title} ${area.keywords ?? ""}`);
-    return wordsOf(text).every((word) => own.some((candidate) => candidate.startsWith(word)));
-  };
+/** The filters of the list of hosts, which people search for by their subject. */
+const hostFilters = [
+  { name: "Hosts with problems", keywords: "disk full failed services offline", only: "problems" },
+  { name: "Hosts that lack critical patches", keywords: "missing", only: "critical" },
+  { name: "Hosts with a pending reboot", keywords: "restart", only: "reboot" },
+];
 
-  const results = areas.filter(matches).map((area) => ({ name: area.title, detail: area.group, href: `/${area.id}` }));
+/** Finds the pages that have a word starting with each word of the text. Without a text, it lists the menu. */
+export function pageGroup(areas: readonly Area[], text: string): Group {
+  const pages = areas.map(({ title, keywords = "", group, id }) => ({ name: title, keywords, detail: group, href: `/${id}` }));
+  if (text && areas.some((area) => area.id === "hosts")) {
+    pages.push(...hostFilters.map(({ only, ...page }) => ({ ...page, detail: "", href: href(["hosts"], { only }) })));
+  }
+
+  const wordsOf = (text: string) => text.toLowerCase().split(/\s+/);
+  const results = pages.filter(({ name, keywords }) => {
+    const own = wordsOf(`${name} ${keywords}`);
+    return wordsOf(text).every((word) => own.some((candidate) => candidate.startsWith(word)));
+  });
   return { title: "Pages", results, total: results.length };
 }

@@ -2,6 +2,7 @@
 // never green.
 import type { ComponentChildren } from "preact";
 import type { AssociationOnHost, ConditionProblem, FleetNodeView, HostSummary, PatchHostDetail } from "../../../api.gen";
+import { useLimit } from "../../api/access";
 import { type Query, useNow, useQuery } from "../../api/hooks";
 import { Message } from "../../ui/Message";
 import { count, counts, date, duration } from "../../ui/text";
@@ -13,6 +14,7 @@ import { bootTime, type Reported, type Row, sizeOf, tableOf } from "./tables";
 export function Condition({ host, summary }: { host: FleetNodeView; summary: Query<HostSummary> }) {
   const patches = useQuery("patch.host", { Host: host.InstanceId }, { every: 15 });
   const associations = useQuery("associations.ofHost", { ID: host.InstanceId }, { every: 15 });
+  const limit = useLimit();
   const now = useNow(15) / 1000;
 
   const tab = (name: string, type?: string) => href(["hosts", host.InstanceId, name], { type });
@@ -31,7 +33,7 @@ export function Condition({ host, summary }: { host: FleetNodeView; summary: Que
         {patchState}
       </Tile>
       <Tile title="Desired state" href={tab("state")} query={associations}>
-        {desiredState}
+        {(all) => desiredState(all, limit)}
       </Tile>
       <Tile title="Memory" href={tab("inventory", "system")} query={summary}>
         {(s) => memory(table(s, "system"))}
@@ -135,14 +137,17 @@ function patchState({ Host, Trouble }: PatchHostDetail): Reading {
   };
 }
 
-function desiredState(associations: AssociationOnHost[] | null): Reading {
+/** limit is not empty if the user's roles may hide some associations. */
+function desiredState(associations: AssociationOnHost[] | null, limit: string): Reading {
+  if (!associations?.length && limit) return { doubt: `this host has no associations${limit}` };
   if (!associations?.length) return { value: "None", detail: "No association applies" };
 
   const having = (...statuses: string[]) => associations.filter((a) => statuses.includes(a.Status));
   const inSync = having("InSync", "Corrected");
   const others = associations.filter((a) => !inSync.includes(a));
   const captured = Math.min(...associations.map((a) => a.Captured ?? 0));
-  if (others.length === 0) return { value: "In sync", tone: "good", detail: count(inSync.length, "association"), captured };
+  if (others.length === 0)
+    return { value: "In sync", tone: "good", detail: count(inSync.length, "association") + limit, captured };
 
   const failed = having("Failed").length;
   const drifted = having("Drifted").length;

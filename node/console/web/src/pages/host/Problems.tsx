@@ -33,6 +33,7 @@ function Action({ host, kind }: { host: FleetNodeView; kind: string }): Componen
   if (kind === "StateFailed") return <a href={href(["hosts", host.InstanceId, "state"])}>See the results</a>;
 
   const task = kind === "DiskFull" ? "free some space" : "find the cause in the log";
+  if (host.PingStatus !== "Online") return `When the host is back, ${task}.`;
   if (!may("StartSession")) return `Someone with access to the host needs to ${task}.`;
   return <a href={href(["terminals"], { host: host.InstanceId })}>Open a terminal to {task}</a>;
 }

@@ -1,5 +1,6 @@
 // The columns of the list of hosts, other than the name and the actions.
 import type { ListedHost } from "../../../api.gen";
+import { useLimit } from "../../api/access";
 import type { Column } from "../../ui/Table";
 import { count } from "../../ui/text";
 import { href } from "../../ui/url";
@@ -29,7 +30,17 @@ function patchCell(host: ListedHost) {
 
 function rebootCell(host: ListedHost) {
   if (host.Reboot) return <Status value="Pending" tone="warn" />;
-  return host.Patches === "unknown" ? unknown : <span class="muted">No</span>;
+  return host.Patches === "unknown" || host.PingStatus !== "Online" ? unknown : <span class="muted">No</span>;
+}
+
+/** A role can hide the associations of a host, and with them their failures. */
+function NoProblem({ doubt }: { doubt: string }) {
+  const none = useLimit() ? "None visible" : "None";
+  return (
+    <span class="muted" title={plain(doubt)}>
+      {doubt ? "Unknown" : none}
+    </span>
+  );
 }
 
 const maxProblems = 2;
@@ -37,13 +48,7 @@ const maxProblems = 2;
 function problemCell(host: ListedHost) {
   const problems = host.Problems ?? [];
   const offline = host.PingStatus === "ConnectionLost";
-  if (!offline && problems.length === 0) {
-    return (
-      <span class="muted" title={plain(host.Doubt)}>
-        {host.Doubt ? "Unknown" : "None"}
-      </span>
-    );
-  }
+  if (!offline && problems.length === 0) return <NoProblem doubt={host.Doubt} />;
 
   return (
     <span class="row">

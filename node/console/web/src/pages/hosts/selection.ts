@@ -30,6 +30,15 @@ export function useSelected(found: HostPage | undefined, filters: string): Selec
   const [{ words, all }, setState] = useState(nothing);
   useLayoutEffect(() => setState(nothing), [filters]);
 
+  // A host also leaves the list when it stops matching, for example once it is repaired. With several pages, it may
+  // only have moved to another one.
+  const isOnlyPage = !!found && found.Paging.Total <= found.Paging.Size;
+  useLayoutEffect(() => {
+    if (!isOnlyPage) return;
+    const listed = new Set(found.Hosts?.map((host) => host.InstanceId));
+    setState((old) => ({ ...old, words: new Map([...old.words].filter(([id]) => listed.has(id))) }));
+  }, [found]);
+
   const change = (hosts: readonly ListedHost[], selected: boolean) => {
     // Only this page's rows are known one by one, so the others drop out when the user excepts a host from all.
     const next = new Map(all ? found?.Hosts?.map((host) => [host.InstanceId, host.Word]) : words);
@@ -43,12 +52,20 @@ export function useSelected(found: HostPage | undefined, filters: string): Selec
     setState({ words: next });
   };
 
+  const selectAll = () => {
+    if (isOnlyPage) {
+      change(found.Hosts ?? [], true);
+    } else if (found) {
+      setState({ ...nothing, all: { count: found.Paging.Total, set: found.Set } });
+    }
+  };
+
   return {
     count: all?.count ?? words.size,
     set: all?.set ?? [...words.values()].join(),
     has: (host) => !!all || words.has(host.InstanceId),
     change,
-    selectAll: () => found && setState({ ...nothing, all: { count: found.Paging.Total, set: found.Set } }),
+    selectAll,
     clear: () => setState(nothing),
   };
 }

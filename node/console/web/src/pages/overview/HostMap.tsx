@@ -22,7 +22,7 @@ const looks = {
   health: {
     Online: { tone: "good", title: "Online" },
     Warning: { tone: "warn", title: "Warnings" },
-    Failed: { tone: "warn", title: "Desired state failed" },
+    Failed: { tone: "warn", title: "Problems" },
     ConnectionLost: { tone: "bad", title: "Offline" },
     Unknown: unknown,
   },
@@ -65,7 +65,7 @@ export function HostMap({ sources }: { sources: Sources }) {
     if (verdicts?.problem) return <Failure problem={verdicts.problem} retry={verdicts.reload} />;
     if (verdicts?.loading) return <Loading />;
 
-    const failed = sources.associations.data?.FailedOn;
+    const failed = [...(sources.associations.data?.FailedOn ?? []), ...(sources.attention.data?.Troubled ?? [])];
     return <Groups hosts={hosts} color={color} states={verdicts?.data?.States} failed={failed} label={label} />;
   };
 

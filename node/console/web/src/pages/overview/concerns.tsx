@@ -15,7 +15,7 @@ import { runHref } from "../runbooks/parts";
 import { type Fix, fixOf } from "./fixes";
 
 interface Links {
-  href: string;
+  href?: string;
   /** What to do, if there is no fix to link to. */
   remedy?: string;
   fix?: Fix;
@@ -58,6 +58,10 @@ function linksOf({ Item, Hosts }: OverviewItem, hostNames: readonly string[]): L
       return { href: href(["hosts"], { status: "ConnectionLost" }), remedy };
     case "HostsUnheard":
       return { href: href(["hosts"], { status: "Unknown" }), remedy };
+    case "HostProblem":
+      return fixedAt(href(["hosts"], { only: "problems", sort: "problems" }), "Open the hosts");
+    case "NoBackups":
+      return { remedy };
     case "OutOfService":
       return fixedAt(href(["patching", "reports"]), "Open the patch reports");
     case "CriticalPatches":
@@ -82,7 +86,7 @@ function linksOf({ Item, Hosts }: OverviewItem, hostNames: readonly string[]): L
     case "RunbookRun":
       return { href: runHref(Id), fix: { text: "Start it again", href: href(["runbooks", Subject]) }, needs: "SignalExecution" };
     case "FailedCommands":
-      return { href: href(["commands"], { status: "Failed" }), fix: { text: "Read the output", href: href(["commands", Id]) } };
+      return { href: href(["commands"], { since: "24h" }), fix: { text: "Read the output", href: href(["commands", Id]) } };
     default:
       return { href: "/hosts", remedy };
   }
