@@ -368,8 +368,8 @@ lint: $(GOLANGCI) ## golangci-lint, pinned; installed into bin/tools when absent
 lint-sources: ## check formatting, go.mod and the Python code
 	@! git ls-files -z '*.go' | xargs -0 gofmt -l | sed 's/$$/: not formatted/' | grep .
 	$(GO) mod tidy -diff
-	pyflakes3 node/system/login/pam.py scripts/aws scripts/smtptest scripts/wine scripts/sso/*.py
-	mypy --strict --cache-dir /dev/null node/system/login/pam.py
+	pyflakes3 node/system/login/pam.py scripts/aws scripts/smtptest scripts/wine scripts/sso/*.py scripts/lab/testdata/terminal.py
+	mypy --strict --cache-dir /dev/null node/system/login/pam.py scripts/lab/testdata/terminal.py
 
 .PHONY: lint-workflow
 lint-workflow: ## check the workflow for hosted runners and its scripts (needs actionlint and shellcheck)

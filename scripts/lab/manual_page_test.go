@@ -13,6 +13,7 @@ package lab_test
 //
 //	```yaml title="FILE"        writes FILE on ctl1; "web1:FILE" on that host
 //	<!-- setup: $ COMMAND -->   runs a command that readers do not see
+//	<!-- varies: WORD... -->    in the next block's output, each of these words stands for any word
 //	<!-- run by: TestName -->   another test runs the next block
 //	<!-- not run: REASON -->    the next block cannot run in the lab
 
@@ -38,7 +39,9 @@ type manualStep struct {
 	host, file string
 	text       string   // the command, or the content of the file
 	output     []string // expected lines
+	varies     []string // words of the output that differ between runs
 	code       int      // expected exit code
+	hidden     bool     // readers do not see it
 }
 
 type manualPage struct {
@@ -51,7 +54,7 @@ type manualPage struct {
 
 var (
 	fenceLine   = regexp.MustCompile("^( *)(```+)(\\w*)(?: +title=\"(?:(\\w+):)?([^\"]+)\")?")
-	directive   = regexp.MustCompile(`^\s*<!-- (setup|not run|run by): (.+?) -->\s*$`)
+	directive   = regexp.MustCompile(`^\s*<!-- (setup|varies|not run|run by): (.+?) -->\s*$`)
 	promptLine  = regexp.MustCompile(`^(?:\$|([a-z]+\d+)#) (.+)`)
 	exitComment = regexp.MustCompile(`\s# exit (\d+)$`)
 	fleetLine   = regexp.MustCompile(`^\s*(?:\$ |\w*# )?(?:sudo )?fleet [a-z]`)
@@ -59,7 +62,8 @@ var (
 
 func parseManualPage(text string) (p manualPage) {
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
-	exempt := false // the next block is not run here
+	exempt := false     // the next block is not run here
+	var varies []string // for the next block
 	for i := 0; i < len(lines); i++ {
 		line := lines[i]
 		if m := directive.FindStringSubmatch(line); m != nil {
@@ -68,7 +72,9 @@ func parseManualPage(text string) (p manualPage) {
 				if !promptLine.MatchString(m[2]) {
 					m[2] = "$ " + m[2]
 				}
-				p.addCommands(i+1, m[2:])
+				p.addCommands(i+1, m[2:], manualStep{hidden: true})
+			case "varies":
+				varies = strings.Fields(m[2])
 			case "not run":
 				p.notRun, exempt = p.notRun+1, true
 			case "run by":
@@ -101,7 +107,8 @@ func parseManualPage(text string) (p manualPage) {
 		case m[5] != "":
 			p.steps = append(p.steps, manualStep{line: first, host: cmp.Or(m[4], "ctl1"), file: m[5], text: strings.Join(body, "\n") + "\n"})
 		case m[3] == "console":
-			p.addCommands(first, body)
+			p.addCommands(first, body, manualStep{varies: varies})
+			varies = nil
 		case slices.ContainsFunc(body, fleetLine.MatchString):
 			p.problem(first, "fleet command in a block that is not run; use a console block")
 		}
@@ -113,13 +120,14 @@ func (p *manualPage) problem(line int, what string) {
 	p.problems = append(p.problems, fmt.Sprintf("%d: %s", line, what))
 }
 
-// addCommands adds the commands of a console block whose first line has the given number.
-func (p *manualPage) addCommands(first int, lines []string) {
+// addCommands adds the commands of a console block whose first line has the given number. Each starts as a copy of common.
+func (p *manualPage) addCommands(first int, lines []string, common manualStep) {
 	for i := 0; i < len(lines); i++ {
 		m := promptLine.FindStringSubmatch(lines[i])
 		switch {
 		case m != nil:
-			s := manualStep{line: first + i, host: cmp.Or(m[1], "ctl1"), text: m[2]}
+			s := common
+			s.line, s.host, s.text = first+i, cmp.Or(m[1], "ctl1"), m[2]
 			for strings.HasSuffix(s.text, `\`) && i+1 < len(lines) {
 				i++
 				s.text += "\n" + lines[i]
@@ -169,7 +177,34 @@ func linePattern(want string) (pattern *regexp.Regexp, ids []string) {
 			expr += varying[form]
 		}
 	}
-	return regexp.MustCompile(expr + regexp.QuoteMeta(want[end:]) + "$"), ids
+	expr += regexp.QuoteMeta(want[end:]) + "$"
+	return regexp.MustCompile(strings.ReplaceAll(expr, anyWord, `\S+`)), ids
+}
+
+// anyWord stands for one word in an expected line. No output contains it.
+const anyWord = "\x00"
+
+// withAnyWords replaces the words of an expected line that vary.
+func (s manualStep) withAnyWords(line string) string {
+	words := strings.Fields(line)
+	for i, word := range words {
+		if slices.Contains(s.varies, word) {
+			words[i] = anyWord
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+var escapeSequence = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]`)
+
+// finalScreen returns what a program leaves on a terminal: a line that it overwrote, such as its progress, is gone.
+func finalScreen(written string) string {
+	lines := strings.Split(escapeSequence.ReplaceAllString(written, ""), "\n")
+	for i, line := range lines {
+		line = strings.TrimRight(line, "\r")
+		lines[i] = line[strings.LastIndex(line, "\r")+1:]
+	}
+	return strings.Join(lines, "\n")
 }
 
 // verify compares the result of a command with the page. It records in actual
@@ -183,7 +218,7 @@ func (s manualStep) verify(output string, code int, actual map[string]string) er
 		if strings.TrimSpace(want) == "..." {
 			continue
 		}
-		pattern, ids := linePattern(want)
+		pattern, ids := linePattern(s.withAnyWords(want))
 		var m []string
 		for ; m == nil && len(lines) > 0; lines = lines[1:] {
 			m = pattern.FindStringSubmatch(strings.Join(strings.Fields(lines[0]), " "))
@@ -198,13 +233,13 @@ func (s manualStep) verify(output string, code int, actual map[string]string) er
 	return nil
 }
 
-// manualPages parses the user pages, except first-hour.md, which TestFirstHour runs.
+// manualPages parses the user pages, except failures.md, which TestFailuresPage runs.
 func manualPages(t *testing.T) (pages []manualPage) {
 	t.Helper()
 	paths, _ := filepath.Glob("../../docs/*/*.md")
 	for _, path := range append([]string{"../../README.md"}, paths...) {
 		name := strings.TrimSuffix(filepath.Base(path), ".md")
-		if name == "performance" || name == "first-hour" || filepath.Base(filepath.Dir(path)) == "internals" {
+		if name == "performance" || name == "failures" || filepath.Base(filepath.Dir(path)) == "internals" {
 			continue
 		}
 		text, err := os.ReadFile(path)
@@ -280,7 +315,7 @@ $ aws ssm
 host1# fleet init
 ~~~`)
 	want := manualPage{notRun: 1, runBy: []string{"TestReadme"}, steps: []manualStep{
-		{line: 1, host: "web1", text: "mkdir /srv/app"},
+		{line: 1, host: "web1", text: "mkdir /srv/app", hidden: true},
 		{line: 3, host: "web2", file: "/etc/a", text: "a: 1\n"},
 		{line: 7, host: "ctl1", text: "fleet run \\\n    --all -- false  # exit 2", code: 2, output: []string{"6 Failed of 6"}},
 		{line: 10, host: "db1", text: "true"},
@@ -328,5 +363,32 @@ func TestManualMatcher(t *testing.T) {
 	}
 	if err := s.verify(output, 2, actual); err != nil || actual[shown] != id {
 		t.Errorf("got %v and the identifiers %v", err, actual)
+	}
+}
+
+func TestManualWordsThatVary(t *testing.T) {
+	const block = "```console\n$ fleet quorum ls\nctl1 leader yes\n```\n"
+	steps := parseManualPage("<!-- varies: leader -->\n" + block + block).steps
+
+	for _, c := range []struct {
+		step    int
+		output  string
+		matches bool
+	}{
+		{0, "ctl1  voter  yes", true},
+		{0, "ctl1  voter  no", false},
+		{0, "ctl1  former voter  yes", false},
+		{1, "ctl1  voter  yes", false}, // the note applies to one block
+	} {
+		if err := steps[c.step].verify(c.output, 0, map[string]string{}); (err == nil) != c.matches {
+			t.Errorf("block %d, %q: got %v, want a match: %v", c.step, c.output, err, c.matches)
+		}
+	}
+}
+
+func TestManualFinalScreen(t *testing.T) {
+	const written = "scanning: 1 of 2\r\x1b[Kscanning: 2 of 2\r\x1b[K\x1b[1m2 compliant\x1b[0m\r\nProceed? [y/N] y\r\n"
+	if got, want := finalScreen(written), "2 compliant\nProceed? [y/N] y\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

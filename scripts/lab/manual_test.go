@@ -4,6 +4,8 @@ package lab_test
 
 import (
 	"cmp"
+	_ "embed"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -20,6 +22,13 @@ var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery"
 
 // manualApart are the pages that have a fleet of their own, in TestWebServer and TestRollingReleases.
 var manualApart = []string{"web-server", "rolling-releases"}
+
+// manualAsTyped are the pages that show what a user sees. Their commands run on a terminal, where every
+// question is answered with yes, and none may print something while the page shows nothing.
+var manualAsTyped = []string{"patching", "reports", "audit", "hosts-and-voters"}
+
+//go:embed testdata/terminal.py
+var terminalScript string
 
 // TestManual runs the examples of the user pages on one fleet, each page from top to bottom.
 // To run one page: make test-lab LAB_RUN=TestManual/parameters.
@@ -39,8 +48,16 @@ func TestManual(t *testing.T) {
 
 // manualShell runs the command $2 in the directory $1. Variables and the current
 // directory carry over to the page's next command on the same host.
+//
+// Its function adds the flags that make the test quicker, and that readers should not copy.
 const manualShell = `exec 2>&1; mkdir -p "$1"; cd "$1"; [ ! -e "$1.env" ] || . "$1.env"
 trap '{ export -p; printf "cd %q\n" "$PWD"; } >"$1.env"' EXIT
+fleet() {
+	case "$1 $2" in
+	"patch install") command fleet patch install --watch 1s "${@:3}" ;;
+	*) command fleet "$@" ;;
+	esac
+}
 set -a -o pipefail; eval "$2"`
 
 func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
@@ -62,14 +79,31 @@ func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 		for shown, id := range actual {
 			command = strings.ReplaceAll(command, shown, id)
 		}
+		asTyped := slices.Contains(manualAsTyped, p.name) && !s.hidden
+
 		start := time.Now()
-		r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, "bash", "-c", manualShell, "bash", dir, command)
-		if err := s.verify(r.Stdout, r.Code, actual); err != nil {
-			t.Errorf("%s:%d: %v\n%s# %s\n%s%s", p.path, s.line, err, s.host, command, r.Stdout, r.Stderr)
+		output, code := runManualCommand(h, dir, command, asTyped)
+		err := s.verify(output, code, actual)
+		if asTyped && len(s.output) == 0 && strings.TrimSpace(output) != "" {
+			err = cmp.Or(err, errors.New("the page does not show the output"))
+		}
+		if err != nil {
+			t.Errorf("%s:%d: %v\n%s# %s\n%s", p.path, s.line, err, s.host, command, output)
 		} else if testing.Verbose() {
-			t.Logf("%s:%d: %.1fs\n%s# %s\n%s", p.path, s.line, time.Since(start).Seconds(), s.host, command, r.Stdout)
+			t.Logf("%s:%d: %.1fs\n%s# %s\n%s", p.path, s.line, time.Since(start).Seconds(), s.host, command, output)
 		}
 	}
+}
+
+func runManualCommand(h *lab.Host, dir, command string, onTerminal bool) (output string, code int) {
+	args := []string{"bash", "-c", manualShell, "bash", dir, command}
+	if !onTerminal {
+		r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, args...)
+		return r.Stdout + r.Stderr, r.Code
+	}
+
+	r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, slices.Concat([]string{"python3", "-c", terminalScript}, args)...)
+	return finalScreen(r.Stdout) + r.Stderr, r.Code
 }
 
 // manualHost gives a host the account and the service that pages may assume.
@@ -88,11 +122,12 @@ func newManualLab(t *testing.T) *lab.Lab {
 	p := &patches{t: t, lab: l, desk: l.Host("web3"), hosts: l.Hosts()[:6]}
 	p.each(l.Hosts(), func(h *lab.Host) { h.Sh(manualHost).OK() })
 	p.publish("mirror")
+	p.publish("manual")
 	ctl1.Fleet("init", "--name", "acme", "--root-key", rootKey).OK()
 	ctl1.Fleet("activation", "create", "--limit", "5", "--token-file", lab.Token).OK()
 	p.each(p.hosts, func(h *lab.Host) {
 		h.WriteFile("/root/patches.sh", patchesScript)
-		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/patches.sh", "host", "web3", "lab-secure", "lab-plain").OK()
+		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/patches.sh", "host", "web3", "varnish", "logwatch").OK()
 		if h != ctl1 {
 			ctl1.CopyTo(h, lab.Token)
 			h.Fleet("join", "--token-file", lab.Token).OK()
@@ -100,7 +135,7 @@ func newManualLab(t *testing.T) *lab.Lab {
 		ctl1.Fleet("node", "label", h.Name(), "env=prod", "role="+roles[strings.TrimRight(h.Name(), "123")]).OK()
 	})
 	ctl1.Fleet("quorum", "add", "ctl2", "ctl3", "--root-key", rootKey, "--yes").OK()
-	p.publish("updates")
+	p.publish("manual-updates")
 	key := p.desk.Sh(`gpg --batch --passphrase '' --quick-gen-key test@example.org ed25519 sign never >&2 &&
 		for dir in /srv/repo/*/; do gpg --clearsign -o $dir/InRelease $dir/Release || exit; done && gpg -a --export`).OK().Stdout
 	p.each(p.hosts, func(h *lab.Host) {

@@ -89,6 +89,15 @@ updates)
 	deb main lab-plain 1.1
 	;;
 plain) deb main lab-plain 1.1 ;;
+manual) # the manual shows these, so they are named like Debian's
+	deb main varnish 7.1.1-1
+	deb main logwatch 7.7-1
+	;;
+manual-updates)
+	hook varnish postinst '! grep -qs typo /etc/varnish/default.vcl || { echo "syntax error in /etc/varnish/default.vcl" >&2; exit 1; }'
+	deb security varnish 7.1.1-2
+	deb main logwatch 7.7-2
+	;;
 step) # step VERSION: a large package that can be stopped at each step of its installation
 	mkdir -p /root/build/lab-step/usr/share/lab-step
 	head -c 4000000 /dev/urandom >/root/build/lab-step/usr/share/lab-step/data
