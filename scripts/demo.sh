@@ -57,6 +57,7 @@ cleanup() {
 		echo "demo: last lines of the fleet's log:" >&2
 		tail -n 30 "$dir/fleet.log" >&2
 	fi
+	[ "$(readlink bin/demo-env)" != "$dir/env" ] || rm bin/demo-env
 	rm -rf "$dir"
 	exit "$status"
 }
@@ -187,9 +188,11 @@ if [ "${DEMO_ONCE:-}" = 1 ]; then
 fi
 
 console="fleet console --identity $(printf %q "$dir/fleet/auditor.key")"
+mkdir -p bin
+ln -sfn "$dir/env" bin/demo-env # the README names this path
 say "The fleet is running. Try these in another terminal:"
 echo
-printf '    %s\n' ". $(printf %q "$dir/env")" "$console" "${commands[@]}"
+printf '    %s\n' ". $(printf %q "$PWD/bin/demo-env")" "$console" "${commands[@]}"
 cat <<TEXT
 
 Every node is this machine: commands really run here, as $(id -un).

@@ -20,7 +20,7 @@ const (
 
 // Found creates a fleet of all hosts and waits until each has reached the quorum. The first 1,
 // 3 or 5 hosts are voters. The first host holds the root key and the only operator's
-// credential. TestFirstHour covers the interactive setup.
+// credential. TestFailuresPage covers the interactive setup.
 func (l *Lab) Found(voters int) {
 	l.t.Helper()
 	l.FoundOf(l.hosts, voters)

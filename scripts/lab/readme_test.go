@@ -3,23 +3,25 @@
 package lab_test
 
 import (
+	"bufio"
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
 )
 
-var (
-	// The prompt is "$" in a clone, "laptop$" on the operator's machine, or that of a session.
-	readmeCommand  = regexp.MustCompile(`^(\$|laptop\$|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
-	readmeDuration = regexp.MustCompile(`\b\d+\.\ds\b`)
-)
+// The prompt is "$" in a clone, "laptop$" on the operator's machine, or that of a session.
+var readmeCommand = regexp.MustCompile(`^(\$|laptop\$|root@host\d:~#) (.+?)(?: {2,}#.*)?$`)
 
 // readmeStep is a command of the README and the output shown below it.
 type readmeStep struct {
@@ -43,7 +45,7 @@ func pageSteps(t *testing.T, path string) (steps []readmeStep) {
 				steps = append(steps, readmeStep{prompt: m[1], command: m[2]})
 			case i == 0:
 				t.Fatalf("a block of %s starts without a command: %s", path, line)
-			default:
+			case line != "":
 				last := &steps[len(steps)-1]
 				last.output = append(last.output, line)
 			}
@@ -52,20 +54,11 @@ func pageSteps(t *testing.T, path string) (steps []readmeStep) {
 	return steps
 }
 
-// check requires the step's output lines in got, in order, ignoring spacing and durations.
+// check requires the step's output lines in got, as in the pages of the manual.
 func (s readmeStep) check(t *testing.T, got string) {
 	t.Helper()
-	normalize := func(line string) string {
-		return readmeDuration.ReplaceAllString(strings.Join(strings.Fields(line), " "), "0.0s")
-	}
-	want := s.output
-	for line := range strings.Lines(got) {
-		if len(want) > 0 && normalize(line) == normalize(want[0]) {
-			want = want[1:]
-		}
-	}
-	if len(want) > 0 {
-		t.Errorf("%s: the page shows %q, but the output is:\n%s", s.command, want[0], got)
+	if err := (manualStep{output: s.output}).verify(got, 0, map[string]string{}); err != nil {
+		t.Errorf("%s: %v in:\n%s", s.command, err, got)
 	}
 }
 
@@ -85,37 +78,79 @@ func TestReadme(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "git", "clone", "-q", "../..", clone).CombinedOutput(); err != nil {
 		t.Fatalf("git clone: %v\n%s", err, out)
 	}
-	var demo string
-	for ; len(steps) > 0 && steps[0].prompt == "$"; steps = steps[1:] {
-		s := steps[0]
-		if strings.HasPrefix(s.command, "fleet ") { // the demo has run it
-			_, out, ok := strings.Cut(demo, "\n$ "+s.command+"\n")
-			if !ok {
-				t.Errorf("the demo does not run %q", s.command)
-			}
-			out, _, _ = strings.Cut(out, "\n$ ")
-			s.check(t, out)
-			continue
-		}
-		cmd := exec.CommandContext(t.Context(), "sh", "-c", s.command)
-		cmd.Dir, cmd.Env = clone, append(os.Environ(), "DEMO_ONCE=1")
-		out, err := cmd.CombinedOutput()
-		t.Logf("$ %s\n%s", s.command, out)
+	inClone := slices.IndexFunc(steps, func(s readmeStep) bool { return s.prompt != "$" })
+	followDemo(t, clone, steps[0], steps[1:inClone])
+
+	hosts, laptop := followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
+	laptop.Fleet("patch", "status").OK().Has(fmt.Sprintf(`varnish.all .* Missing +%d `, len(hosts)))
+}
+
+// followDemo starts the demo, and types the other steps in a second shell while it runs.
+func followDemo(t *testing.T, clone string, start readmeStep, others []readmeStep) {
+	inClone := func(script string) *exec.Cmd {
+		cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
+		cmd.Dir = clone
+		return cmd
+	}
+	output := func(script string) string {
+		out, err := inClone(script).CombinedOutput()
 		if err != nil {
-			t.Fatalf("%s: %v", s.command, err)
+			t.Fatalf("%s: %v\n%s", script, err, out)
 		}
-		demo = string(out)
+		return string(out)
 	}
 
-	followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps)
+	// Ctrl-C signals a terminal's process group.
+	demo := inClone(start.command + " 2>&1")
+	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	demo.Cancel = func() error { return syscall.Kill(-demo.Process.Pid, syscall.SIGINT) }
+	printed, err := demo.StdoutPipe()
+	testcheck.NoError(t, err)
+	testcheck.NoError(t, demo.Start())
+
+	var log strings.Builder
+	for lines := bufio.NewScanner(printed); !strings.Contains(log.String(), "Press Ctrl-C"); {
+		if !lines.Scan() {
+			t.Fatalf("%s ended:\n%s", start.command, log.String())
+		}
+		log.WriteString(lines.Text() + "\n")
+	}
+
+	var script []string
+	for _, s := range others {
+		script = append(script, s.command)
+	}
+	typed := output(strings.Join(script, " && "))
+	for _, s := range others {
+		s.check(t, typed)
+	}
+
+	testcheck.NoError(t, demo.Cancel())
+	_, _ = io.Copy(io.Discard, printed) // until the demo has cleaned up
+	_ = demo.Wait()                     // make reports the interruption as an error
+	output("test ! -L bin/demo-env")
+
+	t.Log("the commands that the demo suggests:\n" + output("DEMO_ONCE=1 scripts/demo.sh"))
+}
+
+// TestTutorial types the commands of docs/start/first-hour.md, and then asks dpkg what they installed.
+func TestTutorial(t *testing.T) {
+	t.Parallel()
+	lab.Require(t, "tmux", "ssh", "/usr/sbin/sshd", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
+
+	hosts, _ := followInstallation(t, lab.Build(t, false), pageSteps(t, "../../docs/start/first-hour.md"))
+
+	for _, h := range hosts {
+		h.Sh("dpkg-query -W varnish").OK().Has(`\s7\.1\.1-2\n`)
+	}
 }
 
 // followInstallation types the steps on a laptop that has the binary, beside three hosts that do not.
-func followInstallation(t *testing.T, binary string, steps []readmeStep) {
+func followInstallation(t *testing.T, binary string, steps []readmeStep) (hosts []*lab.Host, laptop *lab.Host) {
 	names := []string{"host1", "host2", "host3", "laptop"}
 	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20, Binary: binary})
-	hosts := l.Hosts()[:3]
-	laptop := l.Host("laptop")
+	hosts = l.Hosts()[:3]
+	laptop = l.Host("laptop")
 
 	// What a user's hosts already have: ssh, and a mirror with a security update.
 	mirror := hosts[0]
@@ -126,13 +161,13 @@ func followInstallation(t *testing.T, binary string, steps []readmeStep) {
 
 		h.WriteFile("/root/patches.sh", patchesScript)
 		if h == mirror {
-			h.Sh("sh /root/patches.sh mirror").OK()
+			h.Sh("sh /root/patches.sh mirror && sh /root/patches.sh manual").OK()
 		}
-		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/patches.sh", "host", mirror.Name(), "lab-secure").OK()
+		h.RunIn(lab.Input{Limit: 5 * time.Minute}, "sh", "/root/patches.sh", "host", mirror.Name(), "varnish").OK()
 	}
-	mirror.Sh("sh /root/patches.sh updates").OK()
+	mirror.Sh("sh /root/patches.sh manual-updates").OK()
 
-	const limit = 3 * time.Minute
+	const limit = 5 * time.Minute
 	for len(steps) > 0 {
 		s := steps[0]
 		steps = steps[1:]
@@ -146,6 +181,10 @@ func followInstallation(t *testing.T, binary string, steps []readmeStep) {
 			screen := term.Wait(prompt+" "+regexp.QuoteMeta(inner.command)+`\n(?s:.*)(`+prompt+`$|code=\d)`, limit)
 			inner.check(t, strings.TrimPrefix(screen, before))
 		}
+		if slices.ContainsFunc(s.output, func(line string) bool { return strings.HasSuffix(line, "[y/N] y") }) {
+			term.Wait(`\[y/N\]$`, limit)
+			term.Type("y")
+		}
 		screen := term.Wait(`code=\d`, limit)
 		term.Close()
 		t.Logf("%s", screen)
@@ -154,9 +193,5 @@ func followInstallation(t *testing.T, binary string, steps []readmeStep) {
 		}
 		s.check(t, screen)
 	}
-	p := &patches{t: t, lab: l, desk: laptop}
-	l.Wait("the scan to report the update on every host", time.Minute, func() bool {
-		status := p.do(0, "status")
-		return !slices.ContainsFunc(hosts, func(h *lab.Host) bool { return status.states(h.Name())["secure"] == "" })
-	})
+	return hosts, laptop
 }

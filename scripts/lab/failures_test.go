@@ -15,14 +15,14 @@ import (
 	"fleet/scripts/lab"
 )
 
-var update = testcheck.Update // rewrites docs/start/first-hour.md
+var update = testcheck.Update // rewrites docs/operate/failures.md
 
-const hourPage = "../../docs/start/first-hour.md"
+const failuresPage = "../../docs/operate/failures.md"
 
-// TestFirstHour runs a new user's first commands, including common mistakes, on eight hosts
-// with systemd. The transcript must match docs/start/first-hour.md. After a change, regenerate that
+// TestFailuresPage runs a new user's first commands, including common mistakes, on eight hosts
+// with systemd. The transcript must match docs/operate/failures.md. After a change, regenerate that
 // page with -update and review it.
-func TestFirstHour(t *testing.T) {
+func TestFailuresPage(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux")
 	l := lab.New(t, lab.Options{Hosts: 8, Systemd: true, Disk: 320 << 20})
@@ -30,14 +30,14 @@ func TestFirstHour(t *testing.T) {
 	p := &page{t: t, l: l}
 	host1 := h[0]
 
-	p.text(`# The first hour`,
-		`In this tutorial you set up a fleet of eight Linux hosts, run commands on them, and see how fleet handles common mistakes,
-a full disk, a network partition and the loss of its leader. [Concepts](concepts.md) explains the terms.
+	p.text(`# What failures look like`,
+		`This drill sets up eight Linux hosts without ssh, and shows how fleet handles common mistakes, a full disk, a network
+partition and the loss of its leader. To fix a problem that you have now, see [Troubleshooting](troubleshooting.md).
 
 The prompt shows the host on which you type each command, as root. The output comes from a real run, with IDs, fingerprints,
 times and other values that vary replaced by examples.`,
 		`## Create a fleet`,
-		"You need hosts with systemd and the binary in `/usr/local/bin` (see [Installation](install.md)). Create the fleet on the first\n"+
+		"You need hosts with systemd and the binary in `/usr/local/bin` (see [Installation](../start/install.md)). Create the fleet on the first\n"+
 			"host, then create an activation, whose token lets six more hosts join:")
 	host1.Sh("mkdir -p /media/usb").OK()
 	p.run(host1, "fleet init --name acme --root-key /media/usb/acme.key", 0)
@@ -157,11 +157,11 @@ credential on host2, you can continue from there:`)
 	p.run(host1, "fleet run --all -- uname -s", 0)
 	p.text(`## Next steps`, `- [Running commands](../run/commands.md)
 - [Shell sessions](../run/sessions.md), [inventory](../observe/inventory.md) and [patching](../patch/patching.md)
-- [Production checklist](production.md)`)
+- [Production checklist](../start/production.md)`)
 	p.done()
 }
 
-// page builds the content of docs/start/first-hour.md.
+// page builds the content of docs/operate/failures.md.
 type page struct {
 	t      *testing.T
 	l      *lab.Lab
@@ -233,19 +233,19 @@ func (p *page) done() {
 	got := number(p.b.String())
 	if *update {
 		if p.t.Failed() {
-			p.t.Fatal("docs/start/first-hour.md is not rewritten from a failed run")
+			p.t.Fatal("docs/operate/failures.md is not rewritten from a failed run")
 		}
-		if err := os.WriteFile(hourPage, []byte(got), 0o644); err != nil {
+		if err := os.WriteFile(failuresPage, []byte(got), 0o644); err != nil {
 			p.t.Fatal(err)
 		}
 		return
 	}
-	want, err := os.ReadFile(hourPage)
+	want, err := os.ReadFile(failuresPage)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	if got != string(want) {
-		p.t.Errorf("docs/start/first-hour.md differs from the transcript; run with -update if the change is intended.\n%s", difference(got))
+		p.t.Errorf("docs/operate/failures.md differs from the transcript; run with -update if the change is intended.\n%s", difference(got))
 	}
 }
 
@@ -347,7 +347,7 @@ func swapRoles(s string) string {
 
 // difference returns a diff of the stored page and the transcript.
 func difference(got string) string {
-	cmd := exec.Command("diff", "-u", hourPage, "-")
+	cmd := exec.Command("diff", "-u", failuresPage, "-")
 	cmd.Stdin = strings.NewReader(got)
 	out, _ := cmd.CombinedOutput() // diff fails when there is a difference
 	return string(out)
