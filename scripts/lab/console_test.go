@@ -96,6 +96,10 @@ func TestConsoleTeam(t *testing.T) {
 	p.desk.WriteFile("/root/osv.json", osvRecord("CVE-2099-0001", "lab-secure", "1.1")+osvRecord("CVE-2099-0002", "lab-plain", "1.1"))
 	p.desk.Fleet("cve", "import", "/root/osv.json").OK()
 
+	// An advisory makes the update of lab-plain a security update. Patching must leave it, so that a CVE remains to be fixed.
+	p.desk.WriteFile("/root/servers.yaml", "kind: baseline\nOperatingSystem: DEBIAN\nDefaultBaseline: true\nApprovalRules: [{Name: lab-secure}]\n")
+	p.desk.Fleet("baseline", "put", "/root/servers.yaml").OK()
+
 	var joining sync.WaitGroup
 	defer joining.Wait()
 	ctx, cancel := context.WithCancel(t.Context())

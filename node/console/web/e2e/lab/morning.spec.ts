@@ -72,7 +72,7 @@ test("the patching page opens with the summary of fleet patch status", async ({ 
 });
 
 test("a full disk is found, and its problem ends when space is freed", async ({ page, admin }) => {
-  await page.goto("/");
+  await page.goto("/?all=1");
   await expect(page.getByRole("link", { name: "1 host with a failed service" })).toBeVisible();
   await inspect(page, "morning-overview");
   await page.getByRole("link", { name: "1 host with a full disk" }).click();

@@ -41,7 +41,7 @@ test("a scan finds the missing patches", async ({ page, admin }) => {
   await inspect(page, "patching-scan-lab");
 
   await page.goto("/patching?status=NON_COMPLIANT");
-  await expect(rows(page, "Patch status of hosts")).toHaveText([/^host1Non-compliant201.*1 rejected/, /^host2Non-compliant201/]);
+  await expect(rows(page, "Patch status of hosts")).toHaveText([/^host1Non-compliant201.*1 rejected/s, /^host2Non-compliant201/]);
   expect(await admin.run(`${await shownCommand(page)} -o csv | cut -d, -f2,4`)).toBe(
     "host,status\nhost1,NON_COMPLIANT\nhost2,NON_COMPLIANT\n",
   );
@@ -68,7 +68,7 @@ test("an installation continues without the console", async ({ page, admin, logI
     "Upgradelab-held.all1.01.1host1patch",
     "Upgradelab-secure.all1.01.1host[1-2]patch",
   ]);
-  await expect(rows(page, "Needs attention").first()).toContainText("1 rejected");
+  await expect(rows(page, "Needs attention")).toContainText(["1 rejected"]);
   const printed = await admin.run(await shownCommand(page));
   expect(printed.match(/^(skip|upgrade) .*/gm)?.map((line) => line.replace(/ +1\.0 .* /, " ").replace(/ +/g, " "))).toEqual([
     "skip lab-held.all host2",

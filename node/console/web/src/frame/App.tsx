@@ -10,6 +10,7 @@ import { zone } from "../api/zone";
 import { Terminals } from "../pages/terminals";
 import { useStore } from "../store";
 import { Failure } from "../ui/states";
+import { Status } from "../ui/values";
 import { Banners } from "./Banners";
 import { LoggedOut } from "./LoggedOut";
 import { Outdated } from "./Outdated";
@@ -78,6 +79,7 @@ function Frame() {
           <Menu />
         </button>
         <strong>{status.data?.Fleet ?? "fleet"}</strong>
+        {!current && <Status value="Not up to date" tone="bad" />}
         <button type="button" class="icon" aria-label="Search everything" onClick={() => showSearch.set(true)}>
           <SearchIcon />
         </button>
