@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -29,6 +30,10 @@ type overviewAttention struct {
 }
 
 func overviewReadAttention(ctx context.Context, c *caller, _ none) (overviewAttention, error) {
+	var preload sync.WaitGroup
+	defer preload.Wait()
+	preload.Go(func() { _, _ = c.allProblems(ctx) }) // addHostProblems reports its error
+
 	r := attention.Check(ctx, c.api)
 	if r.Err != nil {
 		return overviewAttention{}, r.Err // so that a lost quorum leads to a stale read, and a rejected key to a logout

@@ -77,7 +77,7 @@ export const rows = (page: Page, table: string) => page.getByRole("region", { na
 /** Opens a page from the menu. If it is in a closed group, that group is opened first. */
 export async function openPage(page: Page, name: string): Promise<void> {
   const menu = page.getByRole("navigation", { name: "Main" });
-  const link = page.getByRole("link", { name: new RegExp(`^${name}`), includeHidden: true }); // a count may follow
+  const link = page.getByRole("link", { name: new RegExp(`^${name} ?\\d*$`), includeHidden: true }); // a count may follow
   await menu.locator(link).waitFor({ state: "attached" });
 
   const closedGroup = menu.locator(".menu-group", { has: link }).getByRole("button", { expanded: false });

@@ -1,6 +1,6 @@
 import "./hosts.css";
 import { Play, Plus } from "lucide-preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useMemo, useRef } from "preact/hooks";
 import type { HostPage, ListedHost } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
@@ -53,7 +53,12 @@ function HostList() {
 
   // The previous search stays visible while the next one loads, but no action may target its hosts.
   const current = query.loading || query.problem ? undefined : found;
-  const selected = useSelected(found, JSON.stringify(filters));
+  const shownFilters = useRef("");
+  if (current) shownFilters.current = JSON.stringify(filters);
+  const selected = useSelected(found, shownFilters.current);
+
+  // Each key that is typed renders this page, and rendering the old rows again would delay the new ones.
+  const table = useMemo(() => found && <HostTable found={found} selected={selected} />, [found, selected.set, selected.count]);
   const may = useMay();
 
   return (
@@ -79,19 +84,18 @@ function HostList() {
       }
     >
       <Filters found={found} />
-      <Load query={query}>{(found) => <HostTable found={found} selected={selected} selectable={!!current} />}</Load>
+      <Load query={query}>{() => table}</Load>
       <SelectionBar selected={selected} matching={current?.Paging.Total} onChange={query.reload} />
     </Page>
   );
 }
 
-function HostTable({ found, selected, selectable }: { found: HostPage; selected: Selected; selectable: boolean }) {
+function HostTable({ found, selected }: { found: HostPage; selected: Selected }) {
   const shown = found.Hosts ?? [];
   const checkbox = (label: string, hosts: ListedHost[]) => (
     <input
       type="checkbox"
       aria-label={label}
-      disabled={!selectable}
       checked={hosts.every(selected.has)}
       onChange={(e) => selected.change(hosts, e.currentTarget.checked)}
     />

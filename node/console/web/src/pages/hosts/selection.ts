@@ -23,7 +23,7 @@ interface State {
 const nothing: State = { words: new Map() };
 
 /**
- * Keeps the selection while the user turns pages or sorts. A change to the filters clears it, so that no action
+ * Keeps the selection while the user turns pages or sorts. A change to the filters of the shown rows clears it, so that no action
  * reaches a host that the list no longer shows.
  */
 export function useSelected(found: HostPage | undefined, filters: string): Selected {
