@@ -91,7 +91,7 @@ func TestSDKs(t *testing.T) {
 	}
 }
 
-// propagationDelay is how long hosts take to see a parameter change, according to docs/reference/parameter-store.md.
+// propagationDelay is how long hosts take to see a parameter change, according to docs/reference/param.md.
 const propagationDelay = 100 * time.Millisecond
 
 // TestApplicationStartsWithoutQuorum stops two of three voters. A program on a host with a

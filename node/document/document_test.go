@@ -586,9 +586,9 @@ func TestOlderSchemas(t *testing.T) {
 	}
 }
 
-// docs/reference/documents.md mentions every key, and its example is valid.
+// docs/reference/document.md mentions every key, and its example is valid.
 func TestDocumentationPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/documents.md")
+	page, err := os.ReadFile("../../docs/reference/document.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ const (
 	Level7 uint32 = 7
 
 	// Level8, of release 0.6.0, has reason codes, capabilities, giving up on offline hosts, resets of fleet time,
-	// and the protections that docs/reference/upgrades.md lists.
+	// and the protections that docs/reference/upgrade.md lists.
 	Level8 uint32 = 8
 )
 

@@ -2,7 +2,7 @@ package enrollment
 
 // This file lists everything that any release creates in a data directory, and what happens if it
 // is damaged. Owns is derived from the same list, so a new file cannot go without a rule.
-// docs/reference/damaged-files.md describes the rules for users.
+// docs/reference/doctor.md describes the rules for users.
 
 import "context"
 

@@ -15,7 +15,7 @@ import (
 )
 
 // DestinationsNote is the note in the support table for an operation that accepts destinations.
-const DestinationsNote = "See [output and notifications](aws-compatibility.md#output-and-notifications)."
+const DestinationsNote = "See [output and notifications](aws.md#output-and-notifications)."
 
 // DestinationsOf returns the stored form of the destinations among a value's fields, or "". It
 // warns of those that no notification serves. recurs means that they belong to an association that

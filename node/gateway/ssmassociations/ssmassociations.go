@@ -36,17 +36,17 @@ func Operations() []call.Operation {
 		{
 			Name: "UpdateAssociation", Serve: call.Handle(updateAssociation),
 			Note: "Omitted fields are cleared, except `Name`, `Targets`, `SyncCompliance` and what only fleet has, such as canaries. " +
-				"The association keeps its [mode](association-modes.md).",
+				"The association keeps its [mode](state.md#association-modes).",
 		},
 		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation)},
 		{
 			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation),
 			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. " +
-				"See [execution dates](aws-compatibility.md#association-history).",
+				"See [execution dates](aws.md#association-history).",
 		},
 		{
 			Name: "ListAssociations", Serve: call.Handle(listAssociations),
-			Note: "See [execution dates](aws-compatibility.md#association-history).",
+			Note: "See [execution dates](aws.md#association-history).",
 		},
 		{
 			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions),
@@ -59,7 +59,7 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions),
-			Note: "Lists rollouts and [scheduled runs](aws-compatibility.md#association-history).",
+			Note: "Lists rollouts and [scheduled runs](aws.md#association-history).",
 		},
 		{
 			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),

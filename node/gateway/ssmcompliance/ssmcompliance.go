@@ -28,7 +28,7 @@ func Operations() []call.Operation {
 		{
 			Name: "ListComplianceItems", Serve: call.Handle(listComplianceItems),
 			Note: "Each [rule](../observe/compliance.md#check-compliance) is an item of the type `Custom:Rule`. " +
-				"An [unknown](inventory-compliance.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
+				"An [unknown](inventory.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
 		},
 		{
 			Name: "ListResourceComplianceSummaries", Serve: call.Handle(listResourceComplianceSummaries),

@@ -40,7 +40,7 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "CreateResourceDataSync", Serve: call.Handle(createSync),
-			Note: "Only `SyncToDestination`. The bucket needs a [notification](notification-sinks.md#inventory).",
+			Note: "Only `SyncToDestination`. The bucket needs a [notification](notify.md#inventory).",
 		},
 		{Name: "ListResourceDataSync", Serve: call.Handle(listSyncs)},
 		{Name: "DeleteResourceDataSync", Serve: call.Handle(deleteSync)},

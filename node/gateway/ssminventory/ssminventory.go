@@ -22,7 +22,7 @@ func Operations() []call.Operation {
 		{
 			Name: "GetInventory", Serve: call.Handle(getInventory),
 			Note: "Filters on one type apply to the same entry, " +
-				"and compare as [`fleet query`](inventory-compliance.md#compare-versions) does. " +
+				"and compare as [`fleet query`](inventory.md#compare-versions) does. " +
 				"Filters and aggregators can also name the `Fleet:` types. " +
 				"`InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
 		},

@@ -7,7 +7,7 @@ import (
 	"fleet/node/gateway/call"
 )
 
-const unknownHostsNote = "An [unknown](patch-results.md#unknown-hosts) host has the counts of its last scan, " +
+const unknownHostsNote = "An [unknown](patch.md#unknown-hosts) host has the counts of its last scan, " +
 	"with one failed patch if that scan was clean."
 
 // A Service holds the download links of the patch snapshots that one gateway has issued.

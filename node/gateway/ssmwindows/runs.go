@@ -37,7 +37,7 @@ func runOperations() []call.Operation {
 			Name: "DescribeMaintenanceWindowExecutions", Serve: call.Handle(describeWindowRuns),
 			Note: "A run with offline hosts is `FAILED`, a missed one `TIMED_OUT`, and a paused, frozen or empty one `SKIPPED_OVERLAPPING`." +
 				" " +
-				"`StatusDetails` has fleet's status and reason, which can be [`Incomplete`](window-runs.md#run-statuses) for a `SUCCESS`.",
+				"`StatusDetails` has fleet's status and reason, which can be [`Incomplete`](window.md#run-statuses) for a `SUCCESS`.",
 		},
 		{Name: "GetMaintenanceWindowExecution", Serve: call.Handle(getWindowRun)},
 		{Name: "CancelMaintenanceWindowExecution", Serve: call.Handle(cancelWindowRun)},

@@ -152,7 +152,7 @@ func (e *examination) checkContainment() {
 		e.add("commands", Skipped, "cannot check process containment (control groups) while the agent does not run", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
 		e.add("commands", Warning, "contained by a "+e.Containment,
-			"without control groups, child processes can keep running after a command is stopped; see docs/reference/documents.md")
+			"without control groups, child processes can keep running after a command is stopped; see docs/reference/document.md")
 	default:
 		e.add("commands", OK, "contained by "+e.Containment, "")
 	}

@@ -1,5 +1,5 @@
 // Package warning is the catalogue of everything that "fleet status" can warn about. Metrics, events
-// and the console show the same warnings, and docs/reference/warnings.md is generated from the catalogue.
+// and the console show the same warnings, and docs/reference/warning.md is generated from the catalogue.
 package warning
 
 import (

@@ -30,7 +30,7 @@ func TestReference(t *testing.T) {
 		}
 		page, last = page+fmt.Sprintf("| %s | `%s` | `%s` |\n", head, k.Text, k.Remedy), k
 	}
-	testcheck.Generated(t, "../../../docs/reference/warnings.md", page)
+	testcheck.Generated(t, "../../../docs/reference/warning.md", page)
 }
 
 func TestPendingRootKeyCannotBeSilenced(t *testing.T) {

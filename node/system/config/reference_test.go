@@ -10,7 +10,7 @@ import (
 
 // The reference has one row for each key, with its variable, flag and default, and no other keys.
 func TestReferencePage(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/configuration.md")
+	page, err := os.ReadFile("../../../docs/reference/config.md")
 	if err != nil {
 		t.Fatal(err)
 	}

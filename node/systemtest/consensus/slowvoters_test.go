@@ -34,7 +34,7 @@ func keepsLeader(f *sim.Fleet) bool {
 	return leader != ""
 }
 
-// The round trips are those of docs/reference/configuration.md. Three of them fit into the lease,
+// The round trips are those of docs/reference/config.md. Three of them fit into the lease,
 // because a new leader may have to open a connection before its first heartbeat.
 func TestRaftMultiplier(t *testing.T) {
 	testcheck.Long(t)

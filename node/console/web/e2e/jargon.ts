@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Page } from "@playwright/test";
 
-const warningReference = readFileSync(resolve(import.meta.dirname, "../../../../docs/reference/warnings.md"), "utf8");
+const warningReference = readFileSync(resolve(import.meta.dirname, "../../../../docs/reference/warning.md"), "utf8");
 
 /** The first column of the reference. Codes of one word are left out, because they are ordinary English. */
 const warningCodes = warningReference.match(/(?<=^\| `)(?:[A-Z][a-z]+){2,}(?=`)/gm) ?? [];

@@ -1,4 +1,4 @@
-/** Explains the endings that a session's user did not choose. See docs/reference/recordings.md. */
+/** Explains the endings that a session's user did not choose. See docs/reference/session.md. */
 export const endings: Record<string, string> = {
   denied: "The host's login policy rejected the account.",
   "idle-timeout": "The session was idle for too long.",
