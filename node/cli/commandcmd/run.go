@@ -109,7 +109,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 // sendFlags returns the flags that control how a command is sent.
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
-		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
+		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that do not receive the command within `DURATION`, or do not start it within that time of their turn (default 60s)"),
 		remoterun.Opt.Detach.Define("print the command ID and do not wait for results"),
 		cmdenv.Opt.DryRun.Define("list the target hosts without running anything"),
 		cmdenv.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),

@@ -100,7 +100,8 @@ Examples:
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
-With --baseline, --only, --like or --allow-remove, their patch status is not updated.
+With --baseline, --only, --like, --snapshot or --allow-remove, their patch status is
+not updated.
 
 Examples:
   fleet patch plan --label env=prod
