@@ -8,12 +8,17 @@ package lab_test
 //	$ COMMAND  # exit 2   must exit with 2
 //	any other line        must be a whole line of the output, in this order
 //
+// Commands run on a terminal, where testdata/terminal.py answers their questions. One that prints
+// something must have output on the page.
+//
 // Runs of spaces are ignored and "..." matches any text. IDs, digests, times,
 // durations and IPv4 addresses match by their form. Elsewhere on the page:
 //
 //	```yaml title="FILE"        writes FILE on ctl1; "web1:FILE" on that host
 //	<!-- setup: $ COMMAND -->   runs a command that readers do not see
 //	<!-- varies: WORD... -->    in the next block's output, each of these words stands for any word
+//	<!-- varies: NUMBERS -->    in the next block's output, each number stands for any number
+//	<!-- future: YEAR... -->    from here on, the test types these years as 28 years later, which have the same weekdays
 //	<!-- run by: TestName -->   another test runs the next block
 //	<!-- not run: REASON -->    the next block cannot run in the lab
 
@@ -54,7 +59,7 @@ type manualPage struct {
 
 var (
 	fenceLine   = regexp.MustCompile("^( *)(```+)(\\w*)(?: +title=\"(?:(\\w+):)?([^\"]+)\")?")
-	directive   = regexp.MustCompile(`^\s*<!-- (setup|varies|not run|run by): (.+?) -->\s*$`)
+	directive   = regexp.MustCompile(`^\s*<!-- (setup|varies|future|not run|run by): (.+?) -->\s*$`)
 	promptLine  = regexp.MustCompile(`^(?:\$|([a-z]+\d+)#) (.+)`)
 	exitComment = regexp.MustCompile(`\s# exit (\d+)$`)
 	fleetLine   = regexp.MustCompile(`^\s*(?:\$ |\w*# )?(?:sudo )?fleet [a-z]`)
@@ -64,6 +69,7 @@ func parseManualPage(text string) (p manualPage) {
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
 	exempt := false     // the next block is not run here
 	var varies []string // for the next block
+	var future []string // years
 	for i := 0; i < len(lines); i++ {
 		line := lines[i]
 		if m := directive.FindStringSubmatch(line); m != nil {
@@ -75,6 +81,8 @@ func parseManualPage(text string) (p manualPage) {
 				p.addCommands(i+1, m[2:], manualStep{hidden: true})
 			case "varies":
 				varies = strings.Fields(m[2])
+			case "future":
+				future = strings.Fields(m[2])
 			case "not run":
 				p.notRun, exempt = p.notRun+1, true
 			case "run by":
@@ -97,7 +105,7 @@ func parseManualPage(text string) (p manualPage) {
 		first := i + 2
 		var body []string
 		for i++; i < len(lines) && strings.TrimSpace(lines[i]) != m[2]; i++ {
-			body = append(body, strings.TrimPrefix(lines[i], m[1]))
+			body = append(body, postponed(strings.TrimPrefix(lines[i], m[1]), future))
 		}
 		switch {
 		case i == len(lines):
@@ -114,6 +122,16 @@ func parseManualPage(text string) (p manualPage) {
 		}
 	}
 	return p
+}
+
+// postponed moves years into the future, so that an example with next month's date never expires.
+func postponed(line string, years []string) string {
+	const calendarCycle = 28
+	for _, year := range years {
+		n, _ := strconv.Atoi(year)
+		line = strings.ReplaceAll(line, year, strconv.Itoa(n+calendarCycle))
+	}
+	return line
 }
 
 func (p *manualPage) problem(line int, what string) {
@@ -178,27 +196,49 @@ func linePattern(want string) (pattern *regexp.Regexp, ids []string) {
 		}
 	}
 	expr += regexp.QuoteMeta(want[end:]) + "$"
-	return regexp.MustCompile(strings.ReplaceAll(expr, anyWord, `\S+`)), ids
+	expr = strings.NewReplacer(anyWord, `\S+`, anyNumber, digits.String()).Replace(expr)
+	return regexp.MustCompile(expr), ids
 }
 
-// anyWord stands for one word in an expected line. No output contains it.
-const anyWord = "\x00"
+// anyWord and anyNumber are placeholders in an expected line. No output contains them.
+const (
+	anyWord   = "\x00"
+	anyNumber = "\x01"
+)
 
-// withAnyWords replaces the words of an expected line that vary.
+var digits = regexp.MustCompile(`\d+(?:[.,]\d+)*`)
+
+// withAnyWords replaces the words and numbers of an expected line that vary.
 func (s manualStep) withAnyWords(line string) string {
 	words := strings.Fields(line)
 	for i, word := range words {
-		if slices.Contains(s.varies, word) {
+		switch {
+		case slices.Contains(s.varies, word):
 			words[i] = anyWord
+		case slices.Contains(s.varies, "NUMBERS") && startsWithDigit(word) && !wildcard.MatchString(word):
+			words[i] = digits.ReplaceAllString(word, anyNumber)
 		}
 	}
 	return strings.Join(words, " ")
 }
 
-var escapeSequence = regexp.MustCompile(`\x1b\[[0-9;?]*[A-Za-z]`)
+// startsWithDigit tells a number such as "12%" from a name such as "web1".
+func startsWithDigit(word string) bool {
+	word = strings.TrimLeft(word, "(")
+	return word != "" && word[0] >= '0' && word[0] <= '9'
+}
+
+var (
+	escapeSequence = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|\(B|[78])`)
+	lineAndUp      = regexp.MustCompile(`[^\n]*\n[^\n]*?\x1b\[A`) // a line, and the next one up to a move back to it
+)
 
 // finalScreen returns what a program leaves on a terminal: a line that it overwrote, such as its progress, is gone.
 func finalScreen(written string) string {
+	for lineAndUp.MatchString(written) {
+		written = lineAndUp.ReplaceAllString(written, "")
+	}
+
 	lines := strings.Split(escapeSequence.ReplaceAllString(written, ""), "\n")
 	for i, line := range lines {
 		line = strings.TrimRight(line, "\r")
@@ -231,6 +271,21 @@ func (s manualStep) verify(output string, code int, actual map[string]string) er
 		}
 	}
 	return nil
+}
+
+// withActualIDs replaces the identifiers that the page has shown with the real ones.
+// A command can also use the first eight characters of one.
+func withActualIDs(command string, actual map[string]string) string {
+	const short = 8
+	for shown, id := range actual {
+		if len(shown) > short {
+			command = strings.ReplaceAll(command, shown, id)
+		}
+	}
+	for shown, id := range actual {
+		command = strings.ReplaceAll(command, shown[:short], id[:short])
+	}
+	return command
 }
 
 // manualPages parses the user pages, except failures.md, which TestFailuresPage runs.
@@ -386,9 +441,48 @@ func TestManualWordsThatVary(t *testing.T) {
 	}
 }
 
-func TestManualFinalScreen(t *testing.T) {
-	const written = "scanning: 1 of 2\r\x1b[Kscanning: 2 of 2\r\x1b[K\x1b[1m2 compliant\x1b[0m\r\nProceed? [y/N] y\r\n"
-	if got, want := finalScreen(written), "2 compliant\nProceed? [y/N] y\n"; got != want {
+func TestManualNumbersThatVary(t *testing.T) {
+	step := parseManualPage("<!-- varies: NUMBERS -->\n```console\n$ fleet inventory\nweb1 12% 1.5 MiB\n```\n").steps[0]
+
+	for output, matches := range map[string]bool{
+		"web1 97% 1,024.0 MiB": true,
+		"web1 97 1.5 MiB":      false,
+		"web1 many% 1.5 MiB":   false,
+		"web2 12% 1.5 MiB":     false,
+	} {
+		if err := step.verify(output, 0, map[string]string{}); (err == nil) != matches {
+			t.Errorf("%q: got %v, want a match: %v", output, err, matches)
+		}
+	}
+}
+
+func TestManualFutureYears(t *testing.T) {
+	const block = "```console\n$ fleet freeze put --from 2027-12-20 --until 2028-01-03\n```\n"
+	steps := parseManualPage(block + "<!-- future: 2027 2028 -->\n" + block).steps
+
+	got := []string{steps[0].text, steps[1].text}
+	want := []string{"fleet freeze put --from 2027-12-20 --until 2028-01-03", "fleet freeze put --from 2055-12-20 --until 2056-01-03"}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestManualIDs(t *testing.T) {
+	const shown, id = "3f2a91c4-7d1e-8b05-9c6a-52e0d4b8a713", "0a1b2c3d-0000-8000-9000-000000000000"
+	actual := map[string]string{shown: id, shown[:8]: id[:8]}
+
+	if got, want := withActualIDs("fleet approve 3f2a91c4 "+shown, actual), "fleet approve 0a1b2c3d "+id; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestManualFinalScreen(t *testing.T) {
+	for written, want := range map[string]string{
+		"1 of 2\r\x1b[K2 of 2\r\x1b[K\x1b[1m2 compliant\x1b[0m\r\nProceed? [y/N] y\r\n": "2 compliant\nProceed? [y/N] y\n",
+		"sent\r\n0 of 2\r\nweb1\r\nweb2\r\x1b[K\x1b[A\x1b[K\x1b[A\x1b[K2 Success\r\n":    "sent\n2 Success\n",
+	} {
+		if got := finalScreen(written); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

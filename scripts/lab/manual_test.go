@@ -23,10 +23,6 @@ var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery"
 // manualApart are the pages that have a fleet of their own, in TestWebServer and TestRollingReleases.
 var manualApart = []string{"web-server", "rolling-releases"}
 
-// manualAsTyped are the pages that show what a user sees. Their commands run on a terminal, where every
-// question is answered with yes, and none may print something while the page shows nothing.
-var manualAsTyped = []string{"patching", "reports", "audit", "hosts-and-voters"}
-
 //go:embed testdata/terminal.py
 var terminalScript string
 
@@ -75,11 +71,8 @@ func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 			h.RunIn(lab.Input{Stdin: s.text}, "install", "-D", "-m", "644", "/dev/stdin", s.file).OK()
 			continue
 		}
-		command := s.text
-		for shown, id := range actual {
-			command = strings.ReplaceAll(command, shown, id)
-		}
-		asTyped := slices.Contains(manualAsTyped, p.name) && !s.hidden
+		command := withActualIDs(s.text, actual)
+		asTyped := !s.hidden
 
 		start := time.Now()
 		output, code := runManualCommand(h, dir, command, asTyped)
