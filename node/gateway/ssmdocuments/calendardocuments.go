@@ -67,7 +67,8 @@ func ConvertCalendar(text string, now time.Time) (_ *fleet.Freeze, notes []strin
 }
 
 // CalendarScopeNote warns of the difference between a calendar and a freeze.
-const CalendarScopeNote = "a calendar is a change freeze, so its events also skip maintenance windows that do not refer to it"
+const CalendarScopeNote = "a calendar is a change freeze, so its events also skip maintenance windows that do not refer to it, " +
+	"and associations that install patches or run a runbook"
 
 func checkCalendarFormat(name, format string) error {
 	if format != documentText {

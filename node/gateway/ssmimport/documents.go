@@ -33,6 +33,12 @@ func (d *exportedDocument) isRunnable() bool {
 	return d.documentType == "Command" || d.documentType == "Automation"
 }
 
+// hasHistory reports whether SSM has any version of the document besides the first.
+func (d *exportedDocument) hasHistory() bool {
+	isLater := func(version string) bool { return version != "" && version != "1" }
+	return isLater(d.defaultVersion) || isLater(d.latestVersion)
+}
+
 // addVersion adds the output of get-document. It fails if two files disagree, as the session preferences
 // of two regions can.
 func (e *export) addVersion(source string, out *output) error {
@@ -101,6 +107,10 @@ func (a *Account) convertDocument(name string, d *exportedDocument) {
 		a.importVersion(name, d.defaultVersion)
 		about := title(folder.DocumentType(d.versions[d.defaultVersion].content), name)
 		a.differs(about, "", fieldNotes("CreateDocument", model.CreateDocumentRequest{TargetType: d.targetType})...)
+		if d.hasHistory() {
+			a.differs(about, "check the scripts that select a version by its number or as $LATEST",
+				"only the default version has this name in fleet, and its number is not SSM's")
+		}
 	case d.documentType == "Session":
 		a.convertSessionDocument(name, d.versions[d.defaultVersion].content)
 	case d.documentType == "ChangeCalendar":

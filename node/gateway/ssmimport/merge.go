@@ -38,6 +38,9 @@ func (a *Account) Merge(x *folders.Edit) {
 	}
 	for _, item := range x.Remove {
 		delete(before, item.Key())
+		if a.record.Definitions[item.Key()].InFolder && !a.record.isEdited(item) {
+			a.formerPlaintext[item.Key()] = fleet.Sum(item.Content).String()
+		}
 	}
 
 	var candidates []*candidate
@@ -113,6 +116,11 @@ func (a *Account) accept(c *candidate, after *plannedFolder) {
 // noteSideEffects reports the updates of a file that do not have the effect that the user may expect.
 func (a *Account) noteSideEffects(c *candidate) {
 	about := title(c.item.Type, c.item.Name)
+
+	if c.item.Type == folder.Parameter && len(a.record.Stored[c.item.Key()].Versions) > 0 && c.inFolder == nil {
+		a.differs(about, "before you apply the folder, remove the secret with: fleet param rm NAME",
+			"it is no longer a SecureString in SSM, but an earlier import stored it in the fleet as a secret")
+	}
 
 	// Switching a window over disables it in SSM. Pausing it here too would stop it altogether.
 	if slices.Contains(c.updated, "Paused") && c.base["Paused"] != "" {

@@ -44,6 +44,10 @@ type Account struct {
 	names   map[string][]string // those in use, by definition type
 	adopted map[string]adoption // by NAME:VERSION in SSM
 
+	// formerPlaintext has the digests of the values that an import wrote to the folder, and that SSM has
+	// made secrets since, by Item.Key.
+	formerPlaintext map[string]string
+
 	edits, gone []folder.Note
 	titles      map[string]string // the label in the summary of each imported definition, by its title
 	drafts      map[string][]byte // by Item.Key; nil removes the draft
@@ -68,6 +72,8 @@ func New(im *folder.Import, dir string, now time.Time) (*Account, error) {
 		adopted: map[string]adoption{},
 		titles:  map[string]string{},
 		drafts:  map[string][]byte{},
+
+		formerPlaintext: map[string]string{},
 	}
 	im.Claim = a.read
 	return a, nil

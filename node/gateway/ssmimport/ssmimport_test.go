@@ -284,6 +284,29 @@ func TestDifferencesComeFromTheGateway(t *testing.T) {
 	}
 }
 
+// No imported job selects a version here, but a script can. It would get other content than in SSM.
+func TestVersionNumbersAreADifference(t *testing.T) {
+	for name, test := range map[string]struct {
+		files []string
+		want  string // in a difference of the document Job
+	}{
+		"several versions":     {withJob(), "only the default version"},
+		"export of 0.5.0":      {[]string{jobVersion(2)}, "only the default version"},
+		"version of a value":   {[]string{documentOutput("Job", "Command", script("echo {{ssm:/app/url:1}}"))}, "parameter /app/url:1,"},
+		"label of a value":     {[]string{documentOutput("Job", "Command", script("echo {{ ssm:/app/url:prod }}"))}, "parameter /app/url:prod,"},
+		"one version of a job": {[]string{strings.Replace(jobVersion(1), "echo 1", "echo {{ssm:/app/url}}", 1)}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			summary := importInto(t, t.TempDir(), test.files...)
+
+			wantIn(t, "differences", summary.Different, test.want)
+			if got, want := slices.Contains(summary.Same, "documents: Job"), test.want == ""; got != want {
+				t.Errorf("the same as in SSM: got %v, want %v; the differences are %v", got, want, summary.Different)
+			}
+		})
+	}
+}
+
 func TestDefaultsOfTwoRegionsConflict(t *testing.T) {
 	otherRegion := strings.NewReplacer("pb-1", "pb-9")
 	_, _, err := convertFiles(t.TempDir(), baseline, baselineList, otherRegion.Replace(baseline), otherRegion.Replace(baselineList))

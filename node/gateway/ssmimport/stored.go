@@ -46,11 +46,8 @@ func (a *Account) Store(
 		label = "secrets"
 	}
 	for _, d := range done {
-		before := newest[d.Name]
-		hasRecord := a.record.Stored[keyOf(typ, d.Name)].Versions[api.Fleet()] != 0
-		if existed := before.Version != 0 && !before.Removed; existed && !hasRecord && !d.Unchanged {
-			a.noteEdit(&folder.Item{Type: typ, Name: d.Name}, "if that was your edit, store it again",
-				fmt.Sprintf("replaced version %d, which no import into this folder has stored", before.Version))
+		if !d.Unchanged {
+			a.noteReplaced(api.Fleet(), &folder.Item{Type: typ, Name: d.Name}, newest[d.Name])
 		}
 
 		versions := map[fleet.ID]uint32{}
@@ -67,6 +64,20 @@ func (a *Account) Store(
 	}
 	onDisk.Stored = a.record.Stored
 	return onDisk.write(a.dir)
+}
+
+// noteReplaced reports what the user may have done in the fleet, and a new version of an item has undone.
+// before is the newest version until then, and zero if there was none.
+func (a *Account) noteReplaced(fleetID fleet.ID, item *folder.Item, before fleet.DefinitionView) {
+	existed := before.Version != 0 && !before.Removed
+	hasRecord := a.record.Stored[item.Key()].Versions[fleetID] != 0
+	switch {
+	case !existed && hasRecord:
+		a.noteEdit(item, "if you do not want it, delete it in SSM too, and remove it again", "you removed it from the fleet, and it is stored again")
+	case existed && !hasRecord && before.SHA256 != a.formerPlaintext[item.Key()]:
+		a.noteEdit(item, "if that was your edit, store it again",
+			fmt.Sprintf("replaced version %d, which no import into this folder has stored", before.Version))
+	}
 }
 
 func (a *Account) withoutEdited(
@@ -95,6 +106,8 @@ func (a *Account) whyEdited(ctx context.Context, api *client.Client, item *folde
 	switch {
 	case current.Removed || current.Version <= imported:
 		return "", nil
+	case imported != 0 && changedInSSM(ctx, api, item, imported):
+		return "was stored in the fleet after the last import; the value has also changed in SSM", nil
 	case imported != 0:
 		return "was stored in the fleet after the last import", nil
 	}
@@ -110,6 +123,16 @@ func (a *Account) whyEdited(ctx context.Context, api *client.Client, item *folde
 		return "", err
 	}
 	return "is newer than the one in SSM", nil
+}
+
+// changedInSSM reports whether a secret is known to differ from the version that the last import stored.
+// The caller may lack the permission to compare it, or the fleet may have deleted that version.
+func changedInSSM(ctx context.Context, api *client.Client, item *folder.Item, imported uint32) bool {
+	if item.Type != folder.Parameter {
+		return false
+	}
+	same, err := params.HasValue(ctx, api, &fleet.DefinitionView{Name: item.Name, Version: imported}, item.Content)
+	return err == nil && !same
 }
 
 // noteStoredLeftovers reports what earlier imports stored in the fleet, and the export no longer has.

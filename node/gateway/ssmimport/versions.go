@@ -120,12 +120,19 @@ func (a *Account) importVersion(name, version string) adoption {
 	if result.name != name {
 		a.differs(about, "", fmt.Sprintf("it is a copy of %s:%s, for the jobs that select that version", name, version))
 	}
+	for _, match := range pinnedParameter.FindAllStringSubmatch(string(content), -1) {
+		a.differs(about, "remove the version or label, or set the label again with: fleet param label NAME LABEL",
+			fmt.Sprintf("it reads the parameter %s, but SSM's versions and labels are not imported", match[1]))
+	}
 	for _, attachment := range exported.attachments {
 		a.differs(about, "serve the file yourself, and fetch it with aws:downloadContent", "it lacks its attachment "+attachment)
 	}
 	a.into.AddConverted(typ, result.name, content)
 	return result
 }
+
+// pinnedParameter matches a reference to a version or label of a stored parameter, such as {{ssm:/app/url:7}}.
+var pinnedParameter = lazyregexp.New(`\{\{\s*ssm(?:-secure)?:([\w./-]+:[\w.-]+)\s*\}\}`)
 
 var copyName = lazyregexp.New(`^(.+)-v\d+`)
 
