@@ -67,6 +67,11 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 	if api.Limited() {
 		env.NoteHidden(c, api)
 	}
+	hidden, err := compliance.HiddenAssociations(c.Context, api)
+	if err != nil {
+		return err
+	}
+	env.Notes(hidden)
 
 	if cmdenv.Opt.MaxAge.IsSet(c) && !opt.Patches.Get(c) {
 		return cmdenv.Usagef("--max-age requires --patches")

@@ -194,6 +194,12 @@ func complianceStandings(ctx context.Context, c *call.Call, f *complianceFilters
 	if !f.wants(typeAssociation) {
 		return all, nil
 	}
+	hidden, err := compliance.HiddenAssociations(ctx, c.API)
+	if err != nil {
+		return nil, err
+	}
+	c.Warn(hidden...)
+
 	associations, err := compliance.AssociationsOf(ctx, c.API, f.host)
 	return append(all, associations...), err
 }

@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
@@ -35,6 +36,16 @@ func Associations(ctx context.Context, api *client.Client, at string) ([]*Standi
 // host is empty.
 func AssociationsOf(ctx context.Context, api *client.Client, host fleet.NodeID) ([]*Standing, error) {
 	return associationStandings(ctx, api, "", host)
+}
+
+// HiddenAssociations returns a note if the caller's roles can hide associations. Such a caller cannot
+// tell from the standings that a host complies.
+func HiddenAssociations(ctx context.Context, api *client.Client) (notes []string, _ error) {
+	access, err := targets.AccessOf(ctx, api)
+	if err != nil || !access.HidesAssociations() {
+		return nil, err
+	}
+	return []string{"this omits the associations outside your roles, which may have failed on your hosts"}, nil
 }
 
 // associationStandings reports on the day at, or on the present if at is empty.

@@ -89,6 +89,11 @@ func (a *Access) ReadsHosts() bool { return a.ReadsAll() || a.may.Has(policy.Rea
 // HidesHosts reports whether the fleet may have hosts that the caller cannot read.
 func (a *Access) HidesHosts() bool { return a != nil && !a.may.Unlimited(policy.ReadHosts) }
 
+// HidesAssociations reports whether the fleet may have associations that the caller cannot read.
+func (a *Access) HidesAssociations() bool {
+	return !a.ReadsAll() && !a.may.Unlimited("Define"+fleet.AssociationType) && !a.may.Unlimited(policy.SignalExecution)
+}
+
 // Extent completes a sentence about hosts with "within the roles of ..." and what those allow.
 // Call it only if HidesHosts is true.
 func (a *Access) Extent(operation string) string {

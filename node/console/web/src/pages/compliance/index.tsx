@@ -1,8 +1,9 @@
 import type { ComplianceRule } from "../../../api.gen";
+import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { titleOf, withDocumentTitles } from "../../ui/names";
 import { Page } from "../../ui/Page";
-import { Load, Notes } from "../../ui/states";
+import { Load, Notes, Notice } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { flag, number } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
@@ -49,6 +50,7 @@ function RuleList() {
   const at = params.get("at") ?? "";
   const patches = params.has("patches");
 
+  const may = useMay();
   const every = useSlowPoll();
   const query = useQuery("compliance.rules", { At: at, Patches: patches }, { every: at ? 0 : every });
 
@@ -69,6 +71,7 @@ function RuleList() {
       <Load query={query}>
         {(rules) => (
           <>
+            {!may("ReadFleet") && <Notice>Your roles may hide associations that have failed on your hosts.</Notice>}
             <Notes notes={rules?.flatMap(notesOf)} />
             <Table label="Rules" rows={rules} columns={columns(at)} rowKey={(r) => r.Rule} empty={<NoRules />} />
           </>
