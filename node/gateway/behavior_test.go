@@ -40,6 +40,7 @@ func TestBehavesAsSSM(t *testing.T) {
 	t.Run("computer name", b.computerName)
 	t.Run("activation without limit", b.activationWithoutLimit)
 	t.Run("step that cannot start", b.stepThatCannotStart)
+	t.Run("skipped step", b.skippedStep)
 	t.Run("absent operation", b.absentOperation)
 	t.Run("discovery", b.discovery)
 	t.Run("expiration", b.expiration)
@@ -254,6 +255,23 @@ func (b behaviorTest) stepThatCannotStart(t *testing.T) {
 	output := found.CommandInvocations[0].CommandPlugins[0].Output
 	wantText(t, output, "----------ERROR-------")
 	wantText(t, output, "/no/such/folder")
+}
+
+// SSM reports a skipped step as a success, and explains it in the step's Output.
+func (b behaviorTest) skippedStep(t *testing.T) {
+	const content = `{"schemaVersion": "2.2", "mainSteps": [
+		{"action": "aws:runShellScript", "name": "check", "inputs": {"runCommand": ["false"], "onFailure": "exit"}},
+		{"action": "aws:runShellScript", "name": "deploy", "inputs": {"runCommand": ["true"]}}]}`
+	b.aws.call(t, "CreateDocument", object{"Name": "guarded", "Content": content}, nil)
+	var sent model.SendCommandResult
+	b.aws.call(t, "SendCommand", object{"DocumentName": "guarded", "InstanceIds": []string{b.host}}, &sent)
+
+	var found model.ListCommandInvocationsResult
+	request := object{"CommandId": sent.Command.CommandId, "Details": true}
+	b.poll(t, "ListCommandInvocations", request, `"Status":"Failed"`)
+	b.aws.call(t, "ListCommandInvocations", request, &found)
+
+	wantText(t, found.CommandInvocations[0].CommandPlugins[1].Output, "Step execution skipped: step check ended the document")
 }
 
 // SSM's service model lists the operations.

@@ -62,6 +62,9 @@ func (h *Handlers) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r r
 		if err := cmp.Or(stdoutErr, stderrErr); err != nil {
 			output = outputError(err)
 		}
+		if step.Skipped && output == "" { // as in SSM, its status is Success, so only this tells it apart
+			output = "Step execution skipped: " + step.Reason
+		}
 
 		v.CommandPlugins = append(v.CommandPlugins, ssm.CommandPlugin{
 			Name:                   step.Name,

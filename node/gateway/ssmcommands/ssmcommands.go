@@ -46,7 +46,8 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "ListCommandInvocations", Serve: call.Handle(listCommandInvocations),
-			Note: "`CommandPlugins` is empty until the invocation has ended.",
+			Note: "`CommandPlugins` is empty until the invocation has ended. " +
+				"As in SSM, a skipped step has the status `Success`, and its `Output` says why it was skipped.",
 		},
 		{
 			Name: "GetCommandInvocation", Serve: call.Handle(getCommandInvocation),
