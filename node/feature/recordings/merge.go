@@ -4,6 +4,10 @@ package recordings
 // Each chunk is stored on two voters, but not always the same two. For example, three voters may
 // have the chunks {0, 1}, {0, 2} and {1, 2}. Each voter's file is in ascending order, so the files
 // are merged as they are read, and duplicates are skipped.
+//
+// A file that lost its end, as in a power cut, looks like a shorter session. So the host reports how
+// many chunks it sent. If there are fewer, an empty chunk with that number follows them, and the
+// readers of every release report the gap before it.
 
 import (
 	"context"
@@ -64,6 +68,12 @@ type merged struct {
 
 // merge writes the chunks of all voters in order, each once.
 func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (merged, error) {
+	// Ask first: a session that ends during the merge has more chunks than the merge has seen.
+	sent, err := k.chunksSent(ctx, id)
+	if err != nil {
+		return merged{}, err
+	}
+
 	parts, m, err := k.openParts(ctx, id)
 	if err != nil {
 		return m, err
@@ -74,13 +84,22 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (me
 		}
 	}()
 
-	m.gap, err = writeInOrder(parts, to)
+	m.gap, err = writeInOrder(parts, sent, to)
 	for _, p := range parts {
 		if p.err != nil && p.err != io.EOF {
 			m.failures = append(m.failures, p.err)
 		}
 	}
 	return m, err
+}
+
+// chunksSent returns how many chunks the complete recording of a session has, or 0 if that is unknown.
+func (k *Store) chunksSent(ctx context.Context, id fleet.CommandID) (uint32, error) {
+	found, err := k.List(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
+	if err != nil || len(found.Sessions) == 0 {
+		return 0, err
+	}
+	return found.Sessions[0].Chunks, nil
 }
 
 // openParts opens a recording on every voter that has it, and lists in m those that failed. If
@@ -109,11 +128,15 @@ func (k *Store) openParts(ctx context.Context, id fleet.CommandID) (parts []*par
 	return parts, m, nil
 }
 
-// writeInOrder writes each chunk of the parts once. gap reports whether it had to skip a number.
-func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
+// writeInOrder writes each chunk of the parts once. gap reports whether it had to skip a number, or
+// found fewer chunks than were sent.
+func writeInOrder(parts []*part, sent uint32, to io.Writer) (gap bool, _ error) {
 	var next uint32 // all lower chunk numbers have been written or skipped
 	for {
 		first := advanceTo(parts, next)
+		if first == nil && next < sent {
+			return true, wire.WriteFrame(to, sessioncast.Frame(sent, nil))
+		}
 		if first == nil {
 			return gap, nil
 		}

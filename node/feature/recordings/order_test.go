@@ -29,7 +29,7 @@ func TestHighestChunkNumberEndsARecording(t *testing.T) {
 	want := stored.String()
 
 	var merged cappedBuffer
-	gap, err := writeInOrder([]*part{newPart(io.NopCloser(&stored))}, &merged)
+	gap, err := writeInOrder([]*part{newPart(io.NopCloser(&stored))}, 0, &merged)
 	testcheck.NoError(t, err)
 	if !gap || merged.String() != want {
 		t.Errorf("got %q and the gap %t, want the chunk once, after a gap", merged.String(), gap)

@@ -165,26 +165,26 @@ func (p *Part) serveEmergency(
 	}
 
 	endTranscript := r.transcribe(policy, &c)
-	recorded := p.serveSpooled(ctx, conn, c, policy)
+	state := p.serveSpooled(ctx, conn, c, policy)
 	endTranscript()
 
 	const wasRevoked = false // voters do not check an emergency session
-	r.finish(wasRevoked, recorded)
+	r.finish(wasRevoked, state)
 }
 
 // serveSpooled serves an emergency session, and records it in the host's spool if the policy has
 // auditors. It returns the state of the recording. The session continues if recording fails,
 // because the operator may be logging in to fix a full disk.
-func (p *Part) serveSpooled(ctx context.Context, conn *transport.Conn, c session.Config, policy Policy) (recorded string) {
-	recorded = fleet.RecordedNo
+func (p *Part) serveSpooled(ctx context.Context, conn *transport.Conn, c session.Config, policy Policy) recordingState {
+	state := recordingState{recorded: fleet.RecordedNo}
 	store := func(_ context.Context, n uint32, sealed []byte) error {
-		if recorded == fleet.RecordedPartial { // an earlier chunk was lost
+		if state.recorded == fleet.RecordedPartial { // an earlier chunk was lost
 			return nil
 		}
-		recorded = fleet.RecordedYes
+		state = recordingState{recorded: fleet.RecordedYes, chunks: n + 1}
 		if err := p.spool().Append(c.ID, n, sealed); err != nil {
 			c.Logger.Error("emergency session continues without recording", "session", c.ID, "err", err)
-			recorded = fleet.RecordedPartial
+			state = recordingState{recorded: fleet.RecordedPartial}
 		}
 		return nil
 	}
@@ -201,8 +201,8 @@ func (p *Part) serveSpooled(ctx context.Context, conn *transport.Conn, c session
 	if w != nil {
 		if err := w.Close(); err != nil {
 			c.Logger.Error("cannot record an emergency session", "session", c.ID, "err", err)
-			recorded = fleet.RecordedPartial
+			state = recordingState{recorded: fleet.RecordedPartial}
 		}
 	}
-	return recorded
+	return state
 }

@@ -114,13 +114,20 @@ func (r *record) setResult(result session.Result) {
 	}
 }
 
-// finish records the logout. recorded is the final state of the recording.
-func (r *record) finish(wasRevoked bool, recorded string) {
+// A recordingState says how much of a session is recorded.
+type recordingState struct {
+	recorded string // such as fleet.RecordedYes
+	chunks   uint32 // 0 unless the recording is complete
+}
+
+// finish records the logout, with the final state of the recording.
+func (r *record) finish(wasRevoked bool, recording recordingState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	s := &r.report.Summary
-	s.Recorded = recorded
+	s.Recorded = recording.recorded
+	s.Chunks = recording.chunks
 	switch {
 	case s.Ending == "":
 		s.Ending = unknownEnding

@@ -112,11 +112,11 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 func (p *Part) serveRecorded(
 	ctx context.Context, conn net.Conn, config session.Config, login *record, policy Policy, end context.CancelCauseFunc,
 ) (err error) {
-	// recorded becomes RecordedYes with the first chunk, and RecordedPartial if the recording fails.
-	recorded := fleet.RecordedNo
+	// It becomes RecordedYes with the first chunk, and RecordedPartial if the recording fails.
+	state := recordingState{recorded: fleet.RecordedNo}
 	defer func() {
 		revoked := recordings.IsRevoked(context.Cause(ctx))
-		login.finish(revoked, recorded)
+		login.finish(revoked, state)
 		p.flushSummary(ctx, config.ID)
 	}()
 
@@ -129,13 +129,13 @@ func (p *Part) serveRecorded(
 	}
 
 	recording := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
-		recorded = fleet.RecordedYes
+		state = recordingState{recorded: fleet.RecordedYes, chunks: n + 1}
 		return p.sendChunk(ctx, &rpc.RecordRequest{Command: config.ID, N: n, Sealed: sealed}, end)
 	})
 	config.Record = recording
 	defer func() {
 		if closeErr := recording.Close(); closeErr != nil {
-			recorded = fleet.RecordedPartial
+			state = recordingState{recorded: fleet.RecordedPartial}
 			err = cmp.Or(err, closeErr)
 		}
 	}()

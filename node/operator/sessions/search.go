@@ -97,8 +97,8 @@ func (r *SearchResult) add(s View, line *transcript.Line, err error) {
 	case line != nil:
 		r.Searched++
 		r.Matches = append(r.Matches, Match{s, *line})
-	case fleet.KindOf(err) == fleet.NotFound && s.Recorded == Unknown:
-		r.Unrecorded++ // such as a session that never started
+	case fleet.KindOf(err) == fleet.NotFound && s.Recorded == Unknown && !s.hasStarted():
+		r.Unrecorded++
 	case err != nil:
 		r.Unknown = append(r.Unknown, Unsearched{s.CommandId, err.Error()})
 	case s.MissingPart() != "":

@@ -43,6 +43,20 @@ func TestSearchNamesItsBlindSpots(t *testing.T) {
 	}
 }
 
+// A restore keeps a session's command, but neither its summary nor its recording. It may have been recorded.
+func TestSearchAfterARestore(t *testing.T) {
+	in := []View{{Status: "Success", Recorded: Unknown, Ending: Unknown}}
+
+	r, err := search(t.Context(), in, 1, func(View) (*transcript.Line, error) {
+		return nil, fleet.Errorf(fleet.NotFound, "no voter has it")
+	})
+
+	testcheck.NoError(t, err)
+	if len(r.Unknown) != 1 || r.Unrecorded != 0 {
+		t.Errorf("got %+v, want one session that was not searched", r)
+	}
+}
+
 // The console has room for two lines of a transcript. It learns when there are more, and a search
 // reaches beyond them.
 func TestTranscriptLimits(t *testing.T) {

@@ -69,6 +69,11 @@ func (v *View) Failed() bool {
 	return false
 }
 
+// hasStarted reports whether a session is known to have opened, even if its summary is lost, as after a restore.
+func (v *View) hasStarted() bool {
+	return v.Status == "Success" || v.Seconds > 0 || len(v.Did) > 0
+}
+
 // viewOfSummary describes a session that has no command.
 func viewOfSummary(m fleet.SessionSummary) View {
 	s := View{

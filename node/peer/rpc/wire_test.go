@@ -212,6 +212,7 @@ func samples() []any {
 		}}},
 		&DeriveRequest{Execution: command, Repeat: true},
 		&HeartbeatRequest{Capabilities: 0b111},
+		&SessionsResponse{Sessions: []fleet.SessionSummary{{CommandId: command, Chunks: 3}}},
 	}
 }
 
