@@ -67,6 +67,7 @@ func HistorySearch() *fleet.ListAuditRequest {
 	return &fleet.ListAuditRequest{Actions: []string{
 		fleet.ActionStartAudit, fleet.ActionLogin, actionCreateLease, actionRevokeLease, actionAddLabels, actionRemoveLabels,
 		actionDefineProvider, fleet.ActionChangeTrust, fleet.ActionRestore, fleet.ActionRecover,
+		fleet.ActionStartSession, fleet.ActionEndSession,
 	}}
 }
 
@@ -86,6 +87,7 @@ type History struct {
 	providers    map[string][]providerVersion   // oldest first
 	labelChanges map[fleet.NodeID][]labelChange // oldest first; it has a key for each of hosts
 	voterChanges []voterChange                  // oldest first
+	sessions     sessionHistory
 
 	gaps []fleet.Warning
 }
@@ -104,6 +106,7 @@ func NewHistory(store *state.Store, req *fleet.ListPastAccessRequest) (*History,
 		leases:       newLeaseHistory(),
 		providers:    map[string][]providerVersion{},
 		labelChanges: map[fleet.NodeID][]labelChange{},
+		sessions:     sessionHistory{},
 	}
 	for _, n := range hosts {
 		h.labelChanges[n.ID] = nil
@@ -136,6 +139,10 @@ func (h *History) Add(r *fleet.AuditRecord) error {
 		err = h.addLabelChange(r, at)
 	case actionDefineProvider:
 		h.addProviderVersion(r, at)
+	case fleet.ActionStartSession:
+		h.addSessionStart(r, at)
+	case fleet.ActionEndSession:
+		h.addSessionEnd(r, at)
 	case fleet.ActionChangeTrust:
 		h.addVoterChange(r, at)
 	case fleet.ActionRestore, fleet.ActionRecover:
@@ -225,6 +232,7 @@ func (h *History) Review(ctx context.Context, search *fleet.ListAuditResult, acc
 	}
 
 	result := new(fleet.ListPastAccessResult)
+	sessions := h.sessions.byHost(account)
 	var unsureLabels []string
 	for _, n := range h.hosts {
 		if err := ctx.Err(); err != nil {
@@ -239,10 +247,14 @@ func (h *History) Review(ctx context.Context, search *fleet.ListAuditResult, acc
 		if !sure {
 			unsureLabels = append(unsureLabels, n.Name)
 		}
-		for _, row := range h.rowsOf(states, tenures, filter) {
-			if err := each(&row); err != nil {
+		rows := h.rowsOf(states, tenures, filter)
+		for i := range rows {
+			if err := each(&rows[i]); err != nil {
 				return nil, err
 			}
+		}
+		for _, s := range sessions[n.ID] {
+			h.checkSession(s, n.Name, rows)
 		}
 	}
 

@@ -205,8 +205,13 @@ func (a accessChange) effectOnSession(c *fleet.Command) *affectedWork {
 		details += ", and kills what it started"
 	}
 	return &affectedWork{
-		Consequence: fleet.Consequence{Type: "session", Name: string(c.ID), Effect: fleet.EffectEnds},
-		details:     details,
+		Consequence: fleet.Consequence{
+			Type:   "session",
+			Name:   string(c.ID),
+			Effect: fleet.EffectEnds,
+			Remedy: fmt.Sprintf("a host that is cut off from the voters ends it only when it reconnects; check with: fleet session show %.8s", c.ID),
+		},
+		details: details,
 	}
 }
 
