@@ -176,6 +176,9 @@ func auditLsNotes(env *cmdenv.Env, req *fleet.ListAuditRequest, found *fleet.Lis
 	case listed == 0:
 		env.Say("no lines match")
 	}
+	if listed == 0 && req.Text != "" {
+		env.Say("the trail omits what runs in sessions, and the scheduled runs of associations; see: fleet session ls, fleet state history")
+	}
 	if found.Oldest != "" {
 		env.Say(fmt.Sprintf("the audit trail on %s starts at %s", found.Voter, audit.Date(found.Oldest)))
 	}

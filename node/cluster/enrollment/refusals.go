@@ -14,6 +14,9 @@ func (s *Server) noteRefusal(address string, h *hello, refused *answer) {
 	case fleet.Other, fleet.NoQuorum, fleet.NotLeader, fleet.Unavailable, fleet.Unknown:
 		return // not a final rejection; the host will retry
 	}
+	if refused.Code == fleet.CodeNoNodeName {
+		return // part of every join without --node-name: the host now sends its own name
+	}
 	if s.cfg.Note == nil {
 		return
 	}

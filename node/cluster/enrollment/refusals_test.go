@@ -22,6 +22,7 @@ func TestRefusedJoinIsNoted(t *testing.T) {
 	testcheck.NoError(t, err)
 	for why, want := range map[error]int{
 		fleet.CodeErrorf(fleet.Throttled, codeActivation, "it is spent"): 1,
+		fleet.CodeErrorf(fleet.Invalid, fleet.CodeNoNodeName, "no name"): 0,
 		fleet.Errorf(fleet.NoQuorum, "no quorum"):                        0,
 	} {
 		var notes []fleet.Activity
