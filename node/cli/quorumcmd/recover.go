@@ -7,6 +7,7 @@ import (
 	"io"
 	"os/user"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -245,5 +246,6 @@ func voterStates(all []enrollment.RecoverableVoter) string {
 		}
 		states = append(states, fmt.Sprintf("%s (%s)", v.Name, state))
 	}
+	slices.Sort(states)
 	return strings.Join(states, ", ")
 }
