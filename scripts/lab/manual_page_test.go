@@ -11,7 +11,7 @@ package lab_test
 // Commands run on a terminal, where testdata/terminal.py answers their questions. One that prints
 // something must have output on the page.
 //
-// Runs of spaces are ignored and "..." matches any text. IDs, digests, times,
+// Runs of spaces are ignored and "..." matches any text. IDs, digests, keys, times,
 // durations and IPv4 addresses match by their form. Elsewhere on the page:
 //
 //	```yaml title="FILE"        writes FILE on ctl1; "web1:FILE" on that host
@@ -174,6 +174,7 @@ var varying = []string{
 	`\d\d:\d\d:\d\d`,
 	`(?:\d+(?:\.\d+)?(?:ms|[smhd]))+`,
 	`\d+(?:\.\d+){3}`,
+	`(?:ed25519|SHA256):[\w+/-]+`,
 }
 
 const idForms = 4
@@ -229,7 +230,7 @@ func startsWithDigit(word string) bool {
 }
 
 var (
-	escapeSequence = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|\(B|[78])`)
+	escapeSequence = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|\(B|[78])|\x0f`)
 	lineAndUp      = regexp.MustCompile(`[^\n]*\n[^\n]*?\x1b\[A`) // a line, and the next one up to a move back to it
 )
 
@@ -473,6 +474,16 @@ func TestManualIDs(t *testing.T) {
 
 	if got, want := withActualIDs("fleet approve 3f2a91c4 "+shown, actual), "fleet approve 0a1b2c3d "+id; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestManualKeys(t *testing.T) {
+	step := manualStep{output: []string{"signer ed25519:Rg5EQO..."}}
+
+	for output, matches := range map[string]bool{"signer ed25519:LwDO4_l-4WLw": true, "signer none": false} {
+		if err := step.verify(output, 0, map[string]string{}); (err == nil) != matches {
+			t.Errorf("%q: got %v, want a match: %v", output, err, matches)
+		}
 	}
 }
 
