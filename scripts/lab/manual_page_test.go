@@ -490,7 +490,7 @@ func TestManualKeys(t *testing.T) {
 func TestManualFinalScreen(t *testing.T) {
 	for written, want := range map[string]string{
 		"1 of 2\r\x1b[K2 of 2\r\x1b[K\x1b[1m2 compliant\x1b[0m\r\nProceed? [y/N] y\r\n": "2 compliant\nProceed? [y/N] y\n",
-		"sent\r\n0 of 2\r\nweb1\r\nweb2\r\x1b[K\x1b[A\x1b[K\x1b[A\x1b[K2 Success\r\n":    "sent\n2 Success\n",
+		"sent\r\n0 of 2\r\nweb1\r\nweb2\r\x1b[K\x1b[A\x1b[K\x1b[A\x1b[K2 Success\r\n":   "sent\n2 Success\n",
 	} {
 		if got := finalScreen(written); got != want {
 			t.Errorf("got %q, want %q", got, want)
