@@ -214,7 +214,8 @@ func TestExamplesAreUnambiguous(t *testing.T) {
 				found++
 				exact := regexp.MustCompile(`--(args|script|document)\b`).MatchString(m[1])
 				showsTheQuestion := m[3] != ""
-				if !exact && !showsTheQuestion && cmdenv.Ambiguous(typedWords(m[2])) {
+				command := strings.TrimSuffix(m[2], " -->") // a page's setup is in a comment
+				if !exact && !showsTheQuestion && cmdenv.Ambiguous(typedWords(command)) {
 					t.Errorf("%s: ambiguous example; quote the whole command or add --args: %s", file, m[0])
 				}
 			}
