@@ -63,7 +63,7 @@ func (h *Handlers) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r r
 			output = outputError(err)
 		}
 		if step.Skipped && output == "" { // as in SSM, its status is Success, so only this tells it apart
-			output = "Step execution skipped: " + step.Reason
+			output = "Step execution " + step.Reason // which starts with "skipped: "
 		}
 
 		v.CommandPlugins = append(v.CommandPlugins, ssm.CommandPlugin{
