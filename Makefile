@@ -12,7 +12,7 @@ BENCHTIME      ?= 5s
 BENCH_PACKAGES ?= ./node/systemtest/loopback ./node/devfleet ./node/feature/inventory ./node/feature/session ./node/gateway
 
 # The linter is pinned, because other versions report different findings.
-LINT_VERSION := v2.12.2
+LINT_VERSION := v2.16.0
 GOLANGCI     ?= $(TOOLS)/golangci-lint-$(LINT_VERSION)
 
 # One static, stripped binary; the same source gives the same bytes in any directory.
@@ -49,15 +49,15 @@ build: console ## build bin/fleet; with Node.js, it includes the web console
 WEB         := node/console/web
 PAGE        := node/console/assets/page/index.html
 WEB_MODULES := $(WEB)/node_modules/.package-lock.json
-HAS_NODE     = command -v npm >/dev/null && node -e 'const [a, b] = process.versions.node.split(".").map(Number); process.exit(a == 20 && b >= 19 || a == 22 && b >= 12 || a > 22 ? 0 : 1)'
+HAS_NODE     = command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'
 CONSOLE     ?= $(shell $(HAS_NODE) 2>/dev/null && echo 1)
 
 .PHONY: console
-console: $(if $(filter 1,$(CONSOLE)),$(PAGE)) ## build the web console's page (Node.js 20.19, 22.12 or later)
+console: $(if $(filter 1,$(CONSOLE)),$(PAGE)) ## build the web console's page (Node.js 26 or later)
 
 .PHONY: has-node
 has-node:
-	@$(HAS_NODE) || { echo "the web console needs npm and Node.js 20.19, 22.12 or later" >&2; exit 1; }
+	@$(HAS_NODE) || { echo "the web console needs npm and Node.js 26 or later" >&2; exit 1; }
 
 $(WEB_MODULES): $(WEB)/package-lock.json | has-node
 	cd $(WEB) && npm ci || { echo 'cannot install the packages of the web console; "make CONSOLE=0" builds without it' >&2; exit 1; }
@@ -68,7 +68,7 @@ $(PAGE): $(WEB_MODULES) $(shell find $(WEB)/index.html $(WEB)/vite.config.ts $(W
 else
 # An older page must not be embedded beside newer routes.
 console:
-	@echo "note: not building the web console, which needs npm and Node.js 20.19, 22.12 or later" >&2
+	@echo "note: not building the web console, which needs npm and Node.js 26 or later" >&2
 	@[ -z "$$(find $(WEB)/index.html $(WEB)/src -newer $(PAGE) -type f 2>/dev/null)" ] || rm -rf $(dir $(PAGE))
 endif
 

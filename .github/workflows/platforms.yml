@@ -22,7 +22,7 @@ defaults:
 env:
   CGO_ENABLED: "0"
   # go.mod names the oldest release that can build fleet. The jobs use the newest patch release.
-  GO_SERIES: "1.26"
+  GO_SERIES: "1.27"
 
 jobs:
   system:

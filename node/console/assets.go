@@ -20,7 +20,7 @@ func Assets() (fs.FS, error) { return pageIn(embedded) }
 func pageIn(files fs.FS) (fs.FS, error) {
 	if _, err := fs.Stat(files, "assets/page/index.html"); err != nil {
 		return nil, fleet.Errorf(fleet.NotFound, "this binary was built without the web console").
-			WithHint(`install npm and Node.js (20.19, 22.12 or later) and run "make build", or install a fleet package`)
+			WithHint(`install npm and Node.js 26 or later, and run "make build", or install a fleet package`)
 	}
 	return fs.Sub(files, "assets/page")
 }

@@ -16,7 +16,7 @@ type tree map[string]string
 
 // released is a library of three packages, which exposes types of the package spec.
 var released = tree{
-	"go.mod":       "module fleet\n\ngo 1.26\n",
+	"go.mod":       "module fleet\n\ngo 1.27\n",
 	Page:           "| Packages | Use |\n|---|---|\n| `lib`, `op/...` | Not `spec` |\n",
 	"lib/lib.go":   `type Host struct{ Name string }; func (Host) Up() bool { return true }; type List[T any] struct{ Items []T }`,
 	"op/run/a.go":  `import "fleet/lib"; func Run(lib.Host, lib.List[lib.Host]) {}`,

@@ -19,7 +19,7 @@ const groups = new Map([
   ["frank", ["db-team", "staff"]],
 ]);
 const redirect_uris = ["http://localhost:7792/callback", "https://localhost:18443/sso/callback"];
-// Node.js 20 can deadlock if it collects the generator while it exports that generator's own key object.
+// Node.js can deadlock if it collects the generator while it exports that generator's own key object.
 const pem = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { type: "pkcs8", format: "pem" } }).privateKey;
 const key = createPrivateKey(pem).export({ format: "jwk" });
 

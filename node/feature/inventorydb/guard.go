@@ -35,7 +35,7 @@ func (d *database) sqliteInstance() (instance *sqlite3.ExtEnv, err error) {
 	}
 	needsNoMemory := func() (memorySize, memoryAlign, tableSize, tableAlign int64) { return 0, 0, 0, 0 }
 
-	err = sqlite3.ExtensionInit(d.Conn, capture, needsNoMemory) //nolint:staticcheck // its replacement needs Go 1.27
+	err = d.ExtensionInit(capture, needsNoMemory)
 	return instance, err
 }
 

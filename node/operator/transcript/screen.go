@@ -6,8 +6,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"charm.land/cvt"
 	"github.com/charmbracelet/x/ansi"
-	"github.com/charmbracelet/x/vt"
 )
 
 // A screen drives the emulator, which keeps the cells and the cursor. The emulator does not report
@@ -20,7 +20,7 @@ import (
 type screen struct {
 	t        *transcriber
 	channel  int
-	emulator *vt.Emulator
+	emulator *cvt.Emulator
 	size
 
 	lineAt  []*screenLine // for each row; the rows of a wrapped line share one, and an unused row has nil
@@ -34,7 +34,7 @@ type screen struct {
 }
 
 func newScreen(t *transcriber, channel int, of size) *screen {
-	s := &screen{t: t, channel: channel, emulator: vt.NewEmulator(of.columns, of.rows), size: of}
+	s := &screen{t: t, channel: channel, emulator: cvt.NewEmulator(of.columns, of.rows), size: of}
 	s.emulator.SetScrollbackSize(1) // the minimum; lines are saved before they scroll out
 	t.spend(of.emulatorBytes() / bytesPerUnitOfWork)
 	s.reset()
