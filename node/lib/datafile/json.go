@@ -59,12 +59,21 @@ func (p *jsonParser) readToken() (json.Token, Position, error) {
 	at := p.position()
 	t, err := p.dec.Token()
 	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case p.endedEarly(err):
 		err = at.Errorf("JSON: unexpected end of input")
 	case err != nil:
 		err = at.Errorf("JSON: %v", err)
 	}
 	return t, at, err
+}
+
+// endedEarly reports whether the decoder failed because the text is cut off. After a call of More,
+// the decoder reports that as a syntax error at the end of the text.
+func (p *jsonParser) endedEarly(err error) bool {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return syntax.Offset >= int64(len(bytes.TrimRight(p.text, " \t\r\n")))
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 func (p *jsonParser) parseValue(depth int) (*Node, error) {

@@ -30,7 +30,7 @@ func StrictJSON(b []byte, v any) error {
 		return fmt.Errorf("JSON: bytes after the value")
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return fmt.Errorf("JSON: %w", err)
+		return fmt.Errorf("JSON: %w", inReleasedWords(err, reflect.TypeOf(v)))
 	}
 	return nil
 }
@@ -147,18 +147,25 @@ func keyType(t reflect.Type, key string) (reflect.Type, bool) {
 	case reflect.Map:
 		return t.Elem(), true
 	case reflect.Struct:
-		for i := range t.NumField() {
-			name, options, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
-			if t.Field(i).Anonymous && options == "inline" {
-				if elem, known := keyType(t.Field(i).Type, key); known {
-					return elem, true
-				}
-			}
-			if name != "" && name != "-" && name == key {
-				return t.Field(i).Type, true
-			}
-		}
-		return nil, false
+		path, fieldType := findField(t, key)
+		return fieldType, path != nil
 	}
 	return nil, true // json.Unmarshal reports the mismatch
+}
+
+// findField finds the field of a struct whose JSON name is key. path has the names of the embedded
+// structs that contain it, followed by key. It is nil if there is no such field.
+func findField(t reflect.Type, key string) (path []string, fieldType reflect.Type) {
+	for field := range t.Fields() {
+		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if field.Anonymous && options == "inline" {
+			if path, fieldType := findField(field.Type, key); path != nil {
+				return slices.Insert(path, 0, field.Name), fieldType
+			}
+		}
+		if name != "" && name != "-" && name == key {
+			return []string{key}, field.Type
+		}
+	}
+	return nil, nil
 }
