@@ -84,7 +84,7 @@ func TestBreaks(t *testing.T) {
 				"spec/b.go":  removed,
 				"moved/a.go": `type Limit struct{ Max int }`,
 			},
-			want: []string{"spec.Limit: removed"},
+			want: []string{"spec.Limit: removed", "spec.Rule.Limits: changed from []spec.Limit to []moved.Limit"},
 		},
 		"a signature changes": {
 			changes: tree{"op/run/a.go": `import "fleet/lib"; func Run(lib.Host, lib.List[string]) {}`},

@@ -25,6 +25,7 @@ import (
 type duplexPair struct {
 	host, voter *Client
 	lan         *lan
+	network     *memnet.Network // carries only conn
 	conn        net.Conn
 	stopped     chan struct{} // signaled when the voter's blocking Renew handler returns
 }
@@ -68,15 +69,14 @@ func useDuplex(t *testing.T, c *Client, to fleet.NodeID, conn net.Conn) {
 
 // newVoterEnd returns a pair whose host does not use its connection yet.
 func newVoterEnd(t *testing.T) *duplexPair {
-	p := &duplexPair{lan: &lan{}, stopped: make(chan struct{}, 8)}
+	p := &duplexPair{lan: &lan{}, network: memnet.New(1), stopped: make(chan struct{}, 8)}
 	p.host, p.voter = closing(t, NewClient(p.lan.dialAs(agentB))), closing(t, NewClient(p.lan.dialAs(voter)))
 	s := p.server()
 	serve(t, s, p.lan.listen(atVoter))
-	network := memnet.New(1)
-	port, err := network.Host("10.0.0.1").Listen("tcp", 1)
+	port, err := p.network.Host("10.0.0.1").Listen("tcp", 1)
 	testcheck.NoError(t, err)
 	defer port.Close()
-	p.conn, err = network.Host("10.0.0.2").DialContext(t.Context(), "tcp", "10.0.0.1:1")
+	p.conn, err = p.network.Host("10.0.0.2").DialContext(t.Context(), "tcp", "10.0.0.1:1")
 	testcheck.NoError(t, err)
 	accepted, err := port.Accept()
 	testcheck.NoError(t, err)
@@ -129,8 +129,10 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials", got)
 		}
 	})
-	runSimulated(t, "a host that was slow once is not dialled after its next heartbeat", func(t *testing.T) {
+	runSimulated(t, "a host that was silent once is not dialled after it is heard again", func(t *testing.T) {
 		p := newDuplexPair(t)
+		// A host that is only slow would answer the ping that HTTP/2 sends with a cancellation.
+		p.network.Isolate(p.network.Host("10.0.0.2"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := MethodInstallQuorum.Call(ctx, p.voter, atHost, &InstallQuorumRequest{}); err == nil {
@@ -142,6 +144,7 @@ func TestDuplex(t *testing.T) {
 			t.Error("the voter prefers a connection that may be half open")
 		}
 
+		p.network.HealAll()
 		p.beat(t)
 		if !p.voterPrefersConnection() {
 			t.Error("the voter still prefers other routes to the host's connection")
