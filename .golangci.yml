@@ -83,6 +83,9 @@ linters:
       # Readers return these two errors unwrapped, by contract.
       - source: 'io\.EOF|net\.ErrClosed'
         linters: [errorlint]
+      # Hosts' keys, backups and recordings of every release use age's X25519 keys.
+      - text: 'SA1019: filippo\.io/age.* not post-quantum'
+        linters: [staticcheck]
       # Opening a port does not block.
       - text: 'net\.Listen(Packet)? must not be called'
         linters: [noctx]

@@ -400,13 +400,13 @@ func TestManualMatcher(t *testing.T) {
 	for want, ok := range map[string]bool{
 		"NAME ID\n...\n2 Success of 2, 0.5s":               true,
 		"web1 " + shown + " 192.0.2.1 2020-01-01 00:00:00": true,
-		"... Success ...":                                  true,
-		"3 Success of 3, 0.5s":                             false,
-		"2 Success":                                        false,
-		"2 Success ...\nNAME ID":                           false,
-		"NAME ID\nNAME ID":                                 false,
-		"web1 192.0.2.1 ...":                               false,
-		"N.ME ID":                                          false,
+		"... Success ...":        true,
+		"3 Success of 3, 0.5s":   false,
+		"2 Success":              false,
+		"2 Success ...\nNAME ID": false,
+		"NAME ID\nNAME ID":       false,
+		"web1 192.0.2.1 ...":     false,
+		"N.ME ID":                false,
 	} {
 		if err := (manualStep{output: strings.Split(want, "\n")}).verify(output, 0, map[string]string{}); (err == nil) != ok {
 			t.Errorf("%q: got %v, want a match: %v", want, err, ok)

@@ -155,14 +155,14 @@ func TestImportRefusesEncryptedFiles(t *testing.T) {
 
 func TestImportFollowsSecrets(t *testing.T) {
 	for text, secrets := range map[string]int{
-		"U=app\nPW=hunter2\nA=\"$U -p${PW}\"\nB=${A:-x}\n":                                      3,
-		"U=app\nRAW=hunter2\nPW=$RAW\n":                                                         2,
-		"U=app\nPW=$U:hunter2\n":                                                                1,
-		"U=app\nPW=app\n":                                                                       1,
-		"U=app\nPW=hunter2\nA=$PW\nPW=other\n":                                                  2,
-		"U: &u app\nPW: &p hunter2\nA: *p\nB: [*u, *p]\n":                                       3,
-		"{U: app, A: &p app, PW: *p}":                                                           2,
-		"U: app\na: &a {PW: hunter2}\nb: {<<: *a}\n":                                            2,
+		"U=app\nPW=hunter2\nA=\"$U -p${PW}\"\nB=${A:-x}\n": 3,
+		"U=app\nRAW=hunter2\nPW=$RAW\n":                    2,
+		"U=app\nPW=$U:hunter2\n":                           1,
+		"U=app\nPW=app\n":                                  1,
+		"U=app\nPW=hunter2\nA=$PW\nPW=other\n":             2,
+		"U: &u app\nPW: &p hunter2\nA: *p\nB: [*u, *p]\n":  3,
+		"{U: app, A: &p app, PW: *p}":                      2,
+		"U: app\na: &a {PW: hunter2}\nb: {<<: *a}\n":       2,
 		"kind: parameters\nparameters:\n  /U: app\n  /PW: &p hunter2\n  /A: {value: *p}\n":      2,
 		"- {Name: /U, Value: app}\n- {Name: /PW, Value: &p hunter2}\n- {Name: /A, Value: *p}\n": 2,
 	} {
