@@ -105,7 +105,7 @@ func TestMemoryLimit(t *testing.T) {
 			{wide("zeroblob(5000000)"), "larger than 6 MiB"},
 			{doubling + " SELECT * FROM t9", "larger than 6 MiB"},
 			{"SELECT printf('%.*c', 6000000, char(1))", "larger than 6 MiB"},
-			{"SELECT json_set('{}', '$' || replace(printf('%.*c', 50000, 'x'), 'x', '.a'), 1)", "nested too deeply"},
+			{"SELECT json_set('{}', '$' || replace(printf('%.*c', 50000, 'x'), 'x', '.a'), 1)", "JSON path too deep"},
 			{"SELECT " + strings.Repeat("[", 60_000), "unrecognized token"},
 		} {
 			if _, err := h.ask(f, tt.query, ""); err == nil || !strings.Contains(err.Error(), tt.want) {
