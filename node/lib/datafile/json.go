@@ -59,7 +59,7 @@ func (p *jsonParser) readToken() (json.Token, Position, error) {
 	at := p.position()
 	t, err := p.dec.Token()
 	switch {
-	case p.endedEarly(err):
+	case err != nil && isCutOff(p.text):
 		err = at.Errorf("JSON: unexpected end of input")
 	case err != nil:
 		err = at.Errorf("JSON: %v", err)
@@ -67,12 +67,10 @@ func (p *jsonParser) readToken() (json.Token, Position, error) {
 	return t, at, err
 }
 
-// endedEarly reports whether the decoder failed because the text is cut off. After a call of More,
-// the decoder reports that as a syntax error at the end of the text.
-func (p *jsonParser) endedEarly(err error) bool {
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return syntax.Offset >= int64(len(bytes.TrimRight(p.text, " \t\r\n")))
-	}
+// isCutOff reports whether JSON text is valid as far as it goes, but ends too early. The error of
+// Token does not tell: after a call of More, it is an ordinary syntax error.
+func isCutOff(text []byte) bool {
+	err := json.NewDecoder(bytes.NewReader(text)).Decode(new(json.RawMessage))
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
