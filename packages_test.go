@@ -22,6 +22,8 @@ func TestPackagesRefuseOutdatedGo(t *testing.T) {
 	// A signing key without a repository fails the next check, so an accepted Go builds nothing either.
 	const accepted = "packages: SIGNING_KEY signs only repositories"
 	for _, c := range []struct{ version, want string }{
+		{"go1.26.0", "packages: go1.26.0 has known security flaws"},
+		{"go1.26.7", "packages: go1.26.7 has known security flaws"},
 		{"go1.27.0", "packages: go1.27.0 has known security flaws"},
 		{"go1.27rc1", `packages: "go1.27rc1" is not a stable release`},
 		{"go1.27.3", "packages: go1.27.3 has known security flaws; install Go 1.27.4 or later"},

@@ -14,8 +14,8 @@ fi
 minor=${BASH_REMATCH[1]}
 patch=${BASH_REMATCH[2]}
 
-# 1.27.4 is the last release that is known to have security fixes. go.mod excludes older series.
-if [ "$minor" -eq 27 ] && [ "$patch" -lt 4 ]; then
+# 1.27.4 is the last release that is known to have security fixes.
+if ((minor < 27 || (minor == 27 && patch < 4))); then
 	echo "packages: $1 has known security flaws; install Go 1.27.4 or later" >&2
 	exit 1
 fi

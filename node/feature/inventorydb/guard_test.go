@@ -118,3 +118,18 @@ func TestMemoryLimit(t *testing.T) {
 		h.want(t, f, "SELECT count(*) FROM application", "", "1000")
 	})
 }
+
+// SQLite's own limits stop every query that is known to be deep enough, so this calls the last resort directly.
+func TestExhaustedStackIsExplained(t *testing.T) {
+	for _, c := range []struct {
+		stackLeft int32
+		want      string
+	}{
+		{0, "the query or one of its values is nested too deeply"},
+		{4096, "SQLite could not run the query: out of range"},
+	} {
+		if err := explainPanic("out of range", c.stackLeft); err.Error() != c.want {
+			t.Errorf("with %d bytes of stack left: got %q, want %q", c.stackLeft, err, c.want)
+		}
+	}
+}

@@ -71,7 +71,7 @@ func TestStrictJSON(t *testing.T) {
 		{"trailing word", `{"Role":"a"} x`, "bytes after the value"},
 		{"trailing bracket", `{"Role":"a"}]`, "bytes after the value"},
 		{"trailing zero byte", "{}\x00", "bytes after the value"},
-		{"cut off", `{"Role":"a"`, "unexpected end"},
+		{"cut off", `{"Role":"a"`, "unexpected end of JSON input"},
 		{"cut off in a key", `{"Ro`, "EOF"},
 		{"nothing", ``, "EOF"},
 		{"trailing comma", `{"Role":"a",}`, "JSON"},

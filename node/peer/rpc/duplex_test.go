@@ -129,10 +129,10 @@ func TestDuplex(t *testing.T) {
 			t.Errorf("%d dials", got)
 		}
 	})
-	runSimulated(t, "a host that was silent once is not dialled after it is heard again", func(t *testing.T) {
+	runSimulated(t, "a host that was silent once is not dialled after its next heartbeat", func(t *testing.T) {
 		p := newDuplexPair(t)
 		// A host that is only slow would answer the ping that HTTP/2 sends with a cancellation.
-		p.network.Isolate(p.network.Host("10.0.0.2"))
+		p.network.CutOneWay(p.network.Host("10.0.0.1"), p.network.Host("10.0.0.2"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := MethodInstallQuorum.Call(ctx, p.voter, atHost, &InstallQuorumRequest{}); err == nil {
@@ -144,11 +144,16 @@ func TestDuplex(t *testing.T) {
 			t.Error("the voter prefers a connection that may be half open")
 		}
 
-		p.network.HealAll()
-		p.beat(t)
+		// The ping is still held back, so the heartbeat is all that the voter hears.
+		var heartbeat sync.WaitGroup
+		heartbeat.Go(func() { p.beat(t) })
+		synctest.Wait()
 		if !p.voterPrefersConnection() {
 			t.Error("the voter still prefers other routes to the host's connection")
 		}
+
+		p.network.HealAll()
+		heartbeat.Wait()
 	})
 	runSimulated(t, "the method table applies", func(t *testing.T) {
 		p := newDuplexPair(t)
