@@ -131,6 +131,37 @@ func TestBuildWithoutNode(t *testing.T) {
 	}
 }
 
+// CI keeps only the end of a long log, so the summary repeats why a test failed. Go prints the
+// reason before the verdict, and a panic before its stack.
+func TestSuitesRepeatTheReasonOfAFailure(t *testing.T) {
+	script := testcheck.ChildInput(t, "scripts/suites.sh")
+	noise := strings.Repeat("ok  \tfleet/other\n", 100)
+
+	for name, c := range map[string]struct{ log, want string }{
+		"failed test": {noise + "    a_test.go:7: got 1, want 2\n--- FAIL: TestA\n" + noise, "got 1, want 2"},
+		"panic":       {noise + "panic: nil map\n\ngoroutine 1\nring.Join()\n" + noise, "ring.Join()"},
+		"other tool":  {noise + "2 specs failed\n", "2 specs failed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for file, text := range map[string]string{"Makefile": "bad:\n\tcat log && false\n", "log": c.log} {
+				if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			cmd := exec.CommandContext(t.Context(), script, "bad")
+			cmd.Dir = dir
+			out, err := cmd.CombinedOutput()
+
+			_, repeated, _ := strings.Cut(string(out), "### failures of bad")
+			if err == nil || !strings.Contains(repeated, c.want) {
+				t.Errorf("got %v and this summary, want a failure with %q:%s", err, c.want, repeated)
+			}
+		})
+	}
+}
+
 // A failed suite fails the run, also in the background, and does not stop the others.
 func TestSuitesReportEveryResult(t *testing.T) {
 	script := testcheck.ChildInput(t, "scripts/suites.sh")

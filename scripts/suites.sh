@@ -25,6 +25,12 @@ run() {
 	printf '%s %5d s %5d CPU s  %s\n' $result $((SECONDS - began)) $cpu "$1" >>"$logs/summary"
 }
 
+# failures LOG prints the lines that explain why a suite failed. A test's messages come before its
+# verdict, and the stack of a panic after it.
+failures() {
+	grep -B 30 -A 15 -e '^ *--- FAIL' -e '^panic:' "$1" || tail -n 40 "$1"
+}
+
 total=0
 for group; do
 	IFS=+ read -r -a suites <<<"$group"
@@ -44,7 +50,7 @@ done
 while read -r result _ _ _ _ _ target _; do
 	[ "$result" = FAILED ] || continue
 	printf '\n### failures of %s\n' "$target"
-	{ grep -A 15 -e '^ *--- FAIL' -e '^panic:' "$logs/$target.log" || tail -n 40 "$logs/$target.log"; } | cut -c 1-300 | sed 60q
+	failures "$logs/$target.log" | cut -c 1-300 | sed 100q
 done <"$logs/summary"
 
 printf '\n### summary after %d s; the logs are in %s\n' "$SECONDS" "$logs"

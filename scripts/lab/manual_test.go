@@ -62,6 +62,15 @@ func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 	l.Host("ctl1").Fleet("run", "--all", "--", "true").OK().Has(fmt.Sprintf("%d Success of %[1]d", min(6, len(l.Hosts()))))
 	dir := "/root/" + p.name
 	actual := map[string]string{}
+
+	// Failures follow the transcript of the page, where the summary of a suite finds them.
+	var failures []string
+	defer func() {
+		for _, failure := range failures {
+			t.Error(failure)
+		}
+	}()
+
 	for _, s := range p.steps {
 		h := l.Host(s.host)
 		if s.file != "" {
@@ -81,7 +90,7 @@ func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 			err = cmp.Or(err, errors.New("the page does not show the output"))
 		}
 		if err != nil {
-			t.Errorf("%s:%d: %v\n%s# %s\n%s", p.path, s.line, err, s.host, command, output)
+			failures = append(failures, fmt.Sprintf("%s:%d: %v\n%s# %s\n%s", p.path, s.line, err, s.host, command, output))
 		} else if testing.Verbose() {
 			t.Logf("%s:%d: %.1fs\n%s# %s\n%s", p.path, s.line, time.Since(start).Seconds(), s.host, command, output)
 		}
