@@ -170,14 +170,15 @@ var varying = []string{
 	`[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}`,
 	`(?:[0-9a-f]{4}-){7}[0-9a-f]{4}`,
 	`[0-9a-f]{8,}`,
+	`ed25519:[\w+/-]+`,
 	`\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z?)?`,
 	`\d\d:\d\d:\d\d`,
 	`(?:\d+(?:\.\d+)?(?:ms|[smhd]))+`,
 	`\d+(?:\.\d+){3}`,
-	`(?:ed25519|SHA256):[\w+/-]+`,
+	`SHA256:[\w+/-]+`,
 }
 
-const idForms = 4
+const idForms = 5
 
 var wildcard = regexp.MustCompile(` ?\.\.\. ?|\b(?:(` + strings.Join(varying, ")|(") + `))\b`)
 
@@ -484,6 +485,19 @@ func TestManualKeys(t *testing.T) {
 		if err := step.verify(output, 0, map[string]string{}); (err == nil) != matches {
 			t.Errorf("%q: got %v, want a match: %v", output, err, matches)
 		}
+	}
+}
+
+// A key that one command prints can be typed in a later one.
+func TestManualKeysCarryOver(t *testing.T) {
+	const shown, key = "ed25519:Xq3vT0", "ed25519:LwDO4_l-4WLw-"
+	actual := map[string]string{}
+	if err := (manualStep{output: []string{shown}}).verify(key, 0, actual); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, want := withActualIDs("fleet root-key confirm "+shown, actual), "fleet root-key confirm "+key; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 // Only the last may leave the fleet with other hosts or voters than it found.
 var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "root-key", "incidents"}
 
-// manualApart are the pages that have a fleet of their own, in TestWebServer and TestRollingReleases.
-var manualApart = []string{"web-server", "rolling-releases"}
+// manualApart are the pages that have a fleet of their own, in TestWebServer, TestRollingReleases and TestRestoreGuide.
+var manualApart = []string{"web-server", "rolling-releases", "restore"}
 
 //go:embed testdata/terminal.py
 var terminalScript string
@@ -42,6 +42,17 @@ func TestManual(t *testing.T) {
 	}
 }
 
+func manualPageNamed(t *testing.T, name string) manualPage {
+	t.Helper()
+	for _, p := range manualPages(t) {
+		if p.name == name {
+			return p
+		}
+	}
+	t.Fatalf("the manual has no page %s", name)
+	return manualPage{}
+}
+
 // manualShell runs the command $2 in the directory $1. Variables and the current
 // directory carry over to the page's next command on the same host.
 //
@@ -60,6 +71,10 @@ func runManualPage(t *testing.T, l *lab.Lab, p manualPage) {
 	l.In(t)
 	// The previous page may have just restarted an agent.
 	l.Host("ctl1").Fleet("run", "--all", "--", "true").OK().Has(fmt.Sprintf("%d Success of %[1]d", min(6, len(l.Hosts()))))
+	runManualSteps(t, l, p)
+}
+
+func runManualSteps(t *testing.T, l *lab.Lab, p manualPage) {
 	dir := "/root/" + p.name
 	actual := map[string]string{}
 

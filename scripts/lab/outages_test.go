@@ -4,7 +4,6 @@ package lab_test
 
 import (
 	"path"
-	"slices"
 	"strings"
 	"testing"
 
@@ -30,9 +29,7 @@ func newShopLab(t *testing.T) shopLab {
 		h.Fleet("join", "--token-file", lab.Token).OK()
 	}
 
-	pages := manualPages(t)
-	page := pages[slices.IndexFunc(pages, func(p manualPage) bool { return p.name == "rolling-releases" })]
-	for _, step := range page.steps {
+	for _, step := range manualPageNamed(t, "rolling-releases").steps {
 		if step.file != "" {
 			s.desk.Run("mkdir", "-p", "/root/"+path.Dir(step.file)).OK()
 			s.desk.WriteFile("/root/"+step.file, step.text)

@@ -3,7 +3,6 @@
 package lab_test
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -26,9 +25,7 @@ func TestRollingReleases(t *testing.T) {
 		h.Fleet("join", "--token-file", lab.Token).OK()
 	}
 
-	pages := manualPages(t)
-	page := slices.IndexFunc(pages, func(p manualPage) bool { return p.name == "rolling-releases" })
-	runManualPage(t, l, pages[page])
+	runManualPage(t, l, manualPageNamed(t, "rolling-releases"))
 
 	// The clients must have been running from before the release until after the new host joined.
 	responses := ctl.Sh("sort /root/rolling-releases/requests.log | uniq -c").OK()

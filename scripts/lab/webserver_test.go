@@ -3,7 +3,6 @@
 package lab_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,8 +47,7 @@ func newWebSite(t *testing.T) webSite {
 		h.Fleet("join", "--token-file", lab.Token).OK()
 	}
 	w.ctl.Fleet("node", "label", "web[1-2]", "role=web", "env=prod").OK()
-	pages := manualPages(t)
-	if runManualPage(t, l, pages[slices.IndexFunc(pages, func(p manualPage) bool { return p.name == "web-server" })]); t.Failed() {
+	if runManualPage(t, l, manualPageNamed(t, "web-server")); t.Failed() {
 		t.FailNow()
 	}
 	w.sh("cp -r site good").OK()
