@@ -5,6 +5,8 @@ package lab_test
 import (
 	"fmt"
 	"testing"
+
+	"fleet/scripts/lab"
 )
 
 // writeUnit returns a shell line that installs a service, as a package would.
@@ -41,5 +43,43 @@ func TestNightCrashLoop(t *testing.T) {
 	canary.Sh(writeUnit("app", steady) + "systemctl mask --now gone; systemctl daemon-reload; systemctl restart app").OK()
 	if got := p.do(0, "scan", "host2").Hosts; got.Compliant != 1 {
 		t.Errorf("after the repair: got %+v, want a compliant host", got)
+	}
+}
+
+// The canary does not run the service of an updated package, and the new version crashes after a while.
+func TestNightLateCrash(t *testing.T) {
+	t.Parallel()
+	p := newPatches(t, 3, 1)
+	idle, first, second := p.hosts[0], p.hosts[1], p.hosts[2]
+	p.publish("late-crash", "1.1")
+	p.each(p.hosts, func(h *lab.Host) { h.Sh("apt-get update && NEEDRESTART_SUSPEND=1 apt-get install -y lab-daemon").OK() })
+	idle.Sh("systemctl stop lab-daemon").OK()
+	p.typed(0, "fleet node label 'host[2-3]' cluster=shop")
+	p.publish("late-crash", "1.2")
+
+	// The first host that runs the service is a canary too.
+	run := p.do(0, "install", "host1,host2", "--canary", "host1", "--watch", "1s", "--yes")
+	for _, n := range run.Nodes {
+		if !n.Report.Canary {
+			t.Errorf("%s was not watched as a canary", n.Name)
+		}
+	}
+
+	// The service crashes after its watch. Without any scan, the other member waits.
+	first.Sh("touch /run/crash; until systemctl is-failed -q lab-daemon; do sleep 0.2; done; rm /run/crash").OK()
+	p.typed(124, "timeout 20 fleet patch install host3 --watch 1s --yes").Has(`waiting for host2: .*lab-daemon.service \(failed\)`)
+	p.typed(0, "fleet command cancel last")
+	wantVersion(second, "lab-daemon", "1.1")
+
+	p.typed(0, "fleet patch scan host2")
+	p.until(p.desk, "fleet patch status host2 -o csv", `NON_COMPLIANT,.*lab-daemon.service \(failed\)`)
+
+	// The undo does not start the service, so it fails until an operator has.
+	p.typed(2, fmt.Sprintf("fleet patch undo %s host2 --watch 1s --yes", run.Nodes[0].Report.Command[:8])).Has(`lab-daemon.service \(failed\)`)
+	wantVersion(first, "lab-daemon", "1.1")
+	first.Sh("systemctl start lab-daemon").OK()
+	p.typed(0, "fleet patch scan host2")
+	if got := p.do(0, "status", "host2").Nodes[0].Report; len(got.Stopped) != 0 {
+		t.Errorf("after the repair: got the stopped services %q, want none", got.Stopped)
 	}
 }

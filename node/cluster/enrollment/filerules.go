@@ -178,6 +178,6 @@ var featureRules = []featureRule{
 	{pattern: `blob/tmp-\d+-\d+|partials/` + digestName, outcome: scratch},
 	{pattern: `facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`, outcome: scratch},
 	{pattern: fetchedContentPath + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},
-	{pattern: `patch/(` + hookScriptName + `|finish\.json|lock|holder|progress|patch\.reason)`, outcome: scratch},
+	{pattern: `patch/(` + hookScriptName + `|finish\.json|lock|holder|progress|waiting|patch\.reason)`, outcome: scratch},
 	{pattern: `work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`, outcome: scratch},
 }

@@ -63,6 +63,7 @@ func (w *worker) storeRunResult(open *Run, cause error) {
 	}
 
 	w.saved.keepHealth(&open.Order)
+	w.saved.beginProbation(open)
 	if open.Problem != "" {
 		w.saved.Trouble = open.Problem
 		w.saved.Unchecked = textlist.Union(w.saved.Unchecked, open.Services)

@@ -21,6 +21,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"fleet/node/spec/patchspec"
@@ -75,6 +77,11 @@ func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, 
 		return nil, err
 	}
 
+	updated, err := w.updatedServices(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	drains := len(w.order.Before) > 0 || len(w.order.After) > 0
 	open := &Run{
 		Order:     w.order,
@@ -85,8 +92,9 @@ func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, 
 		Unmatched: w.report.Unmatched,
 		Drained:   drains,
 		AfterFrom: afterFrom,
+		Updated:   slices.Sorted(maps.Keys(updated)),
 	}
-	open.Watch, err = w.awaitPermit(ctx, drains)
+	open.Watch, err = w.awaitPermit(ctx, drains, serviceTrials(updated))
 	if err != nil {
 		return nil, err
 	}

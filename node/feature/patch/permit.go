@@ -50,8 +50,8 @@ func newPermitRequester(dir string) func(context.Context, rpc.PatchBeginRequest)
 }
 
 // awaitPermit returns the seconds for which the leader wants the services watched. It leaves half
-// of the timeout for the installation.
-func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ error) {
+// of the timeout for the installation. trials is what needs a canary besides the plan's versions.
+func (w *worker) awaitPermit(ctx context.Context, drains bool, trials []string) (watch int, _ error) {
 	if w.agent.permitted == nil {
 		return 0, nil
 	}
@@ -62,6 +62,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			req.Packages = append(req.Packages, s.Target().Line())
 		}
 	}
+	req.Packages = append(req.Packages, trials...)
 
 	began := time.Now()
 	lastWait := ""

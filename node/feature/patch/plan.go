@@ -236,3 +236,14 @@ func (w *worker) appendFeasible(
 	accepted = w.appendFeasible(ctx, accepted, candidates[:half], try)
 	return w.appendFeasible(ctx, accepted, candidates[half:], try)
 }
+
+// replacedBy returns the installed package that a step replaces or removes, if there is one.
+func (w *worker) replacedBy(s patchspec.Step) (old patchspec.Target, installed bool) {
+	old = s.Target()
+	old.Version = s.From
+	i := slices.IndexFunc(w.found.Packages, func(p patchspec.Package) bool { return p.SameVersion(old) })
+	if i < 0 {
+		return old, false
+	}
+	return w.found.Packages[i].Target, true
+}

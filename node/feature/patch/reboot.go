@@ -121,9 +121,8 @@ func (w *worker) predictRebootReasons(ctx context.Context, steps []patchspec.Ste
 			boot = append(boot, t.Name)
 		}
 
-		old := patchspec.Target{Name: t.Name, Arch: t.Arch, Version: s.From}
-		if i := slices.IndexFunc(w.found.Packages, func(p patchspec.Package) bool { return p.SameVersion(old) }); i >= 0 {
-			replaced = append(replaced, w.found.Packages[i].Target)
+		if old, installed := w.replacedBy(s); installed {
+			replaced = append(replaced, old)
 		}
 	}
 	if len(boot) > 0 {

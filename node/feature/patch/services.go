@@ -21,10 +21,11 @@ const (
 	maxRecheck   = 5 * time.Minute  // limits the period of a later check, for which a scan may have to wait
 )
 
-func serviceClient(t *pkgtool.Tools) service.Client {
-	return func(ctx context.Context, program string, args ...string) (string, error) {
-		return t.Read(ctx, append([]string{program}, args...)...)
-	}
+func serviceClient(t *pkgtool.Tools) service.Client { return t.Query }
+
+// lacksSystemd reports whether systemctl failed because it is installed, but systemd does not run.
+func lacksSystemd(err error) bool {
+	return pkgtool.FailedWith(err, "not been booted with systemd", "Failed to connect to bus")
 }
 
 // watchPeriod returns how long a run's services must run without a restart.
@@ -51,7 +52,7 @@ func (w *worker) rememberServices(ctx context.Context, open *Run) error {
 		return nil
 	}
 	expected, looping, err := serviceClient(w.tools).Expect(ctx, open.watchPeriod())
-	if pkgtool.FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
+	if lacksSystemd(err) {
 		return nil
 	}
 	if err != nil {

@@ -18,14 +18,20 @@ const fakeSystemctl = `[ "$2" = --type=socket ] || cat "${0%/*}/unit-$1"`
 
 // newServiceHost returns a host on which db runs, and has an update that gives it these properties.
 func newServiceHost(t *testing.T, afterUpdate string) serviceHost {
-	h := serviceHost{newAptHost(t, "db 1")}
-	h.write("/systemctl", fakeSystemctl)
-	h.program("sh", h.Path("/systemctl"))
-	h.sh("mv usr/local/bin/sh usr/local/bin/systemctl; echo db.service >unit-list-units")
-
+	h := withService(newAptHost(t, "db 1"))
 	h.setService(afterUpdate)
 	h.sh("mv unit-show unit-updated")
 	h.security(fmt.Sprintf("db 2; Postinst: cp %s %s", h.Path("/unit-updated"), h.Path("/unit-show")))
+	h.setService(dbRunning)
+	return h
+}
+
+// withService gives a host its systemctl, according to which db runs.
+func withService(apt *aptHost) serviceHost {
+	h := serviceHost{apt}
+	h.write("/systemctl", fakeSystemctl)
+	h.program("sh", h.Path("/systemctl"))
+	h.sh("mv usr/local/bin/sh usr/local/bin/systemctl; echo db.service >unit-list-units")
 	h.setService(dbRunning)
 	return h
 }

@@ -53,6 +53,8 @@ type Saved struct {
 	Unchecked []string `json:"Unchecked,omitempty"`
 	MayVanish []string `json:"MayVanish,omitempty"` // see Run.MayVanish
 
+	Probation map[string]ServiceUpdate `json:"Probation,omitempty"` // the recently updated services, by name
+
 	// These describe the services in Last.Stopped. WatchSeconds also applies to Unchecked.
 	WatchSeconds int               `json:"WatchSeconds,omitempty"` // how long one must run to count as recovered
 	UnitFiles    map[string]string `json:"UnitFiles,omitempty"`    // the UnitFileState of each, by name
@@ -81,6 +83,7 @@ type Run struct {
 	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
 
 	MayVanish []string `json:"MayVanish,omitempty"` // those of Services whose unit may cease to exist
+	Updated   []string `json:"Updated,omitempty"`   // the running services whose packages are replaced
 	Unhealthy bool     `json:"Unhealthy,omitempty"` // the health check failed after the after script, so Failed is set again
 }
 

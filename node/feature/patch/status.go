@@ -84,6 +84,14 @@ func describeStall(dir string, limit time.Duration) string {
 	return pkgtool.ReadLine(path)
 }
 
+// waitingFile exists while a worker waits for another program to unlock the package database.
+const waitingFile = "waiting"
+
+func waitsForPackageManager(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, waitingFile))
+	return err == nil && lockHeld(dir) // a crash can leave the file
+}
+
 // answerState tells the leader whether this host is fit for service.
 func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
 	s, err := Load(p.dir())
@@ -91,13 +99,21 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 		return nil, err
 	}
 
+	// A service may have failed since the last order. If systemd cannot be asked, the saved state stands.
+	tools := &pkgtool.Tools{Root: p.root}
+	late, _ := s.lateFailures(ctx, tools)
+	s.adoptLateFailures(late)
+
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
+	if waitsForPackageManager(p.dir()) {
+		resp.Waiting = "another program holds the package manager's lock; waiting for up to five minutes"
+	}
 
 	// The saved trouble may be outdated, so check its services again. An error counts as down.
 	if s.Last != nil && s.Trouble != "" {
-		unstable, err := serviceClient(new(pkgtool.Tools)).Unstable(ctx, serviceNames(s.Last.Stopped), s.recheckPeriod())
-		resp.ServiceDown = err != nil || len(unstable) > 0
+		unstable, err := serviceClient(tools).Unstable(ctx, serviceNames(s.Last.Stopped), s.recheckPeriod())
+		resp.ServiceDown = err != nil || len(unstable) > 0 || len(late) > 0
 	}
 
 	stallLimit := stallTime
@@ -139,6 +155,9 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	cleanupCtx, cancel := w.cleanupContext(ctx)
 	defer cancel()
 
+	late, lateErr := w.saved.lateFailures(cleanupCtx, w.tools)
+	w.saved.adoptLateFailures(late)
+
 	period := w.saved.recheckPeriod()
 	if ctx.Err() != nil { // there is no time to watch, so the last report's services cannot count as recovered
 		period = 0
@@ -146,10 +165,10 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	}
 	down, err := w.servicesLeftDown(cleanupCtx, period)
 	w.report.Stopped = textlist.Union(w.report.Stopped, down)
-	w.dateStoppedServices()
+	w.dateStoppedServices(late)
 
 	unitFiles, unitFilesErr := unitFileStates(cleanupCtx, w.tools, w.report.Stopped)
-	if err := cmp.Or(err, unitFilesErr); err != nil {
+	if err := cmp.Or(lateErr, err, unitFilesErr); err != nil {
 		w.report.Error = cmp.Or(w.report.Error, "cannot check the services: "+err.Error())
 		return
 	}
@@ -162,6 +181,7 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	if w.report.Error == "" && ctx.Err() == nil {
 		w.saved.Unchecked = nil
 		w.saved.MayVanish = nil
+		w.saved.endProbations()
 		if len(w.report.Stopped) == 0 {
 			w.saved.WatchSeconds = 0
 		}
@@ -169,16 +189,19 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 }
 
 // dateStoppedServices records since when the report's services have been down.
-func (w *worker) dateStoppedServices() {
+func (w *worker) dateStoppedServices(late []lateFailure) {
 	r := w.report
 	if len(r.Stopped) == 0 {
 		return
 	}
 
 	wasDown := func(name string) bool { return slices.Contains(serviceNames(w.saved.reportedServices()), name) }
-	if slices.ContainsFunc(serviceNames(r.Stopped), wasDown) {
+	switch {
+	case slices.ContainsFunc(serviceNames(r.Stopped), wasDown):
 		r.StoppedTime, r.StoppedBy = w.saved.Last.StoppedTime, w.saved.Last.StoppedBy
-	} else {
+	case len(late) > 0:
+		r.StoppedTime, r.StoppedBy = late[0].at, late[0].update.Command
+	default:
 		r.StoppedTime, r.StoppedBy = r.Ended, r.Command
 	}
 }

@@ -124,7 +124,7 @@ func (a *installAttempt) groupsToRetry(patches []patchspec.Patch) [][]patchspec.
 // locked. resolved reports whether the last attempt found a transaction to run.
 func (w *worker) installTogether(ctx context.Context, patches []patchspec.Patch) (resolved bool, err error) {
 	// Resolve before every attempt: the previous lock holder may have changed the packages.
-	err = pkgtool.RetryWhileLocked(ctx, func() error {
+	err = w.tools.RetryWhileLocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
 		resolved = err == nil
 		if err != nil {

@@ -80,7 +80,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []patchspec.Patch) 
 		if !pkgtool.IsLockError(err) { // wait for another installer only once
 			fmt.Fprintln(w.tools.Log, "installing", p.Name, p.Offered)
 			req := pkgmanager.InstallRequest{Install: []patchspec.Target{p.Target()}}
-			err = pkgtool.RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
+			err = w.tools.RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
 		}
 		if err != nil {
 			w.failures[p.Name] = err.Error()

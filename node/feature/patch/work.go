@@ -11,6 +11,8 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"time"
 
 	"fleet/node/feature/pkgshare"
@@ -96,6 +98,9 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 		return r, false
 	}
 	defer release()
+
+	t.WaitMarker = filepath.Join(o.Dir, waitingFile)
+	_ = os.Remove(t.WaitMarker) // normally absent; a crash may have left it
 
 	restart, err = w.run(ctx)
 	if !restart {

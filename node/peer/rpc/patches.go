@@ -23,7 +23,7 @@ type PatchStateResponse struct {
 // PatchBeginRequest asks the leader whether the caller may leave service and install its plan.
 type PatchBeginRequest struct {
 	Command  fleet.CommandID `msgpack:"c"`
-	Packages []string        `msgpack:"p,omitempty"` // as "name.arch version"
+	Packages []string        `msgpack:"p,omitempty"` // what needs a canary: "name.arch version", and the same with each service that runs
 	Drains   bool            `msgpack:"d,omitempty"`
 	Waited   int64           `msgpack:"w,omitempty"` // nanoseconds since it first asked
 }

@@ -11,7 +11,6 @@ import (
 
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
-	"fleet/node/system/pkgtool"
 )
 
 // Change plans, runs and verifies one transaction. It returns what changed, even beside an error.
@@ -30,7 +29,7 @@ func (e *Ensurer) Change(ctx context.Context, action string, names []patchspec.N
 	}
 
 	c := &packageChange{ensurer: e, action: action, names: names}
-	err = pkgtool.RetryWhileLocked(ctx, func() error { return c.attempt(ctx) })
+	err = e.RetryWhileLocked(ctx, func() error { return c.attempt(ctx) })
 	if c.started {
 		return c.outcome(ctx, err)
 	}

@@ -246,7 +246,7 @@ func missedPreferences(req InstallRequest, steps []patchspec.Step) (missed []pat
 }
 
 func (m *rpm) Fetch(ctx context.Context, req InstallRequest) error {
-	return pkgtool.RetryWhileLocked(ctx, func() error { return m.runResolved(ctx, req, downloadOnly) })
+	return m.RetryWhileLocked(ctx, func() error { return m.runResolved(ctx, req, downloadOnly) })
 }
 
 func (m *rpm) Install(ctx context.Context, req InstallRequest) error {

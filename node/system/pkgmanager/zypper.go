@@ -50,7 +50,7 @@ func zypperError(err error) error {
 // be decoded even with an error.
 func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
 	command := z.command(append([]string{"--xmlout"}, args...)...)
-	err = pkgtool.RetryWhileLocked(ctx, func() error {
+	err = z.RetryWhileLocked(ctx, func() error {
 		o = &zypperOutput{}
 		return z.readXML(ctx, command, o)
 	})

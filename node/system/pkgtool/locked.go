@@ -3,6 +3,7 @@ package pkgtool
 import (
 	"context"
 	"errors"
+	"os"
 	"slices"
 	"time"
 
@@ -34,15 +35,19 @@ func IsLockError(err error) bool {
 }
 
 // RetryWhileLocked retries f while another program holds the lock, for up to LockTime.
-func RetryWhileLocked(ctx context.Context, f func() error) error {
+func (t *Tools) RetryWhileLocked(ctx context.Context, f func() error) error {
 	deadline := time.Now().Add(LockTime)
-	for {
-		err := f()
-		if !IsLockError(err) || time.Now().After(deadline) {
-			return err
-		}
+	err := f()
+	if IsLockError(err) && t.WaitMarker != "" {
+		_ = os.WriteFile(t.WaitMarker, nil, 0o600) // without it, the wait is only unexplained
+		defer os.Remove(t.WaitMarker)
+	}
+
+	for IsLockError(err) && time.Now().Before(deadline) {
 		if !sleep.For(ctx, 2*time.Second) {
 			return errors.Join(err, context.Cause(ctx))
 		}
+		err = f()
 	}
+	return err
 }

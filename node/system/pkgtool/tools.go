@@ -31,6 +31,10 @@ type Tools struct {
 	Windows *WindowsHost // nil on other systems
 	MacOS   bool         // the host is a Mac
 
+	// WaitMarker names a file that exists while RetryWhileLocked waits, so that another process can
+	// explain the delay. It may be empty.
+	WaitMarker string
+
 	oneStream bool // see InOrder
 }
 
@@ -108,10 +112,15 @@ func (t *Tools) Read(ctx context.Context, args ...string) (string, error) {
 	return out, err
 }
 
+// Query is Read in the form of a service.Client.
+func (t *Tools) Query(ctx context.Context, program string, args ...string) (string, error) {
+	return t.Read(ctx, append([]string{program}, args...)...)
+}
+
 // ReadBoth also returns the end of the standard error, for programs that report errors
 // and still exit with 0.
 func (t *Tools) ReadBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
-	err = RetryWhileLocked(ctx, func() error {
+	err = t.RetryWhileLocked(ctx, func() error {
 		stdout, stderr, err = t.runAndCapture(ctx, MaxRead, nil, args...)
 		return err
 	})
@@ -120,7 +129,7 @@ func (t *Tools) ReadBoth(ctx context.Context, args ...string) (stdout, stderr st
 
 // Do runs a program and logs its output. It waits for package manager locks.
 func (t *Tools) Do(ctx context.Context, args ...string) error {
-	return RetryWhileLocked(ctx, func() error { return t.Once(ctx, args...) })
+	return t.RetryWhileLocked(ctx, func() error { return t.Once(ctx, args...) })
 }
 
 // Once is like Do, but does not wait for package manager locks.

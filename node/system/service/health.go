@@ -5,7 +5,9 @@ package service
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -94,11 +96,52 @@ const longAgo = time.Duration(math.MaxInt32) * time.Second
 
 // Uptime returns how long a unit has been running. It is very long if that is unknown, or the unit is not running.
 func (u Unit) Uptime() time.Duration {
-	microseconds, err := strconv.ParseInt(u["ActiveEnterTimestampMonotonic"], 10, 64)
-	if err != nil || !u.Running() {
+	age, known := u.since("ActiveEnterTimestampMonotonic")
+	if !known || !u.Running() {
 		return longAgo
 	}
-	return max(0, monotonicNow()-time.Duration(microseconds)*time.Microsecond)
+	return age
+}
+
+// FailedFor returns, for each of these units that is in the state "failed", how long ago it failed.
+func (c Client) FailedFor(ctx context.Context, names []string) (map[string]time.Duration, error) {
+	units, err := c.ShowAll(ctx, "Id,ActiveState,InactiveEnterTimestampMonotonic", names)
+	ages := map[string]time.Duration{}
+	for name, u := range units {
+		if u["ActiveState"] == "failed" {
+			ages[name], _ = u.since("InactiveEnterTimestampMonotonic") // without a time, it has just failed
+		}
+	}
+	return ages, err
+}
+
+// CrashedAfter returns the services that a change started, that outlasted it, and that have failed
+// since. began and ended are how long ago the change did so.
+func (c Client) CrashedAfter(ctx context.Context, began, ended time.Duration) (crashed []string, _ error) {
+	failed, err := c.listUnits(ctx, "service", "failed")
+	if err != nil {
+		return nil, err
+	}
+	units, err := c.ShowAll(ctx, "Id,ActiveEnterTimestampMonotonic,InactiveEnterTimestampMonotonic", failed)
+
+	for _, name := range slices.Sorted(maps.Keys(units)) {
+		sinceStart, started := units[name].since("ActiveEnterTimestampMonotonic")
+		sinceFailure, _ := units[name].since("InactiveEnterTimestampMonotonic")
+		startedByChange := started && ended <= sinceStart && sinceStart <= began
+		if startedByChange && sinceFailure <= ended {
+			crashed = append(crashed, name)
+		}
+	}
+	return crashed, err
+}
+
+// since returns the age of a monotonic timestamp, if the unit has it.
+func (u Unit) since(property string) (age time.Duration, known bool) {
+	microseconds, err := strconv.ParseInt(u[property], 10, 64)
+	if err != nil {
+		return 0, false
+	}
+	return max(0, monotonicNow()-time.Duration(microseconds)*time.Microsecond), true
 }
 
 // sinceRestart returns how long ago a service got its runID.

@@ -110,6 +110,10 @@ broken-daemon)
 	service lab-daemon 'ExecStart=/bin/false' 'systemctl restart lab-daemon || true'
 	deb security lab-daemon 1.1
 	;;
+late-crash) # late-crash VERSION: a service that fails once /run/crash exists
+	service lab-daemon 'ExecStart=/bin/sh -c "until [ -e /run/crash ]; do sleep 0.2; done; exit 1"' 'systemctl try-restart lab-daemon'
+	deb security lab-daemon "$2"
+	;;
 db) # db VERSION [COMMAND]: a service that answers on port 5432 unless it is drained
 	service lab-db "ExecStart=${3:-/usr/bin/python3 -m http.server -d /srv 5432}" '/root/stop-at configure; systemctl restart lab-db || true'
 	deb security lab-db "$2"
