@@ -35,6 +35,9 @@ func (n *Node) hostParts() []part.Named {
 	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
 	n.paramEndpoint = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
 	n.associations = statemanager.New(n, n.inventory)
+	if n.cfg.Restart { // the agent owns its machine
+		n.associations.WatchServices()
+	}
 	n.paramEndpoint.OnCommandRead = n.associations.NoteRead
 	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.accounts = personalaccounts.New(n)

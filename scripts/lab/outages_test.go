@@ -103,3 +103,24 @@ func TestCommitsCauseNoOutage(t *testing.T) {
 	s.until(s.desk, "for n in 1 2 3 4; do curl -fsS http://app$n:8080; done | grep -c 1.0", "^4")
 	s.wantNoFailedRequest("a release that fails on the last host")
 }
+
+// A release passes on its canary, where it crashes while the next host is changed. The rollout fails
+// before it reaches the last hosts, and the canary goes back.
+func TestCrashAfterCanaryFailsRollout(t *testing.T) {
+	t.Parallel()
+	s := newShopLab(t)
+	s.typed(0, "fleet node label 'app[1-4]' cluster=shop")
+
+	// On app1, the program exits once app2 has been drained for the release.
+	const crashesLater = `import threading as t, urllib.request as u\n` +
+		`def crash():\n` +
+		`    try:\n` +
+		`        while True: u.urlopen("http:\/\/app2:8080\/ready"); time.sleep(0.2)\n` +
+		`    finally: os._exit(1)\n` +
+		`if socket.gethostname() == "app1": t.Thread(target=crash).start()`
+	s.edit(`s/^VERSION = .*/VERSION = "1.1"\n`+crashesLater+`/`, "files/shop.py")
+	s.apply(2).Has(`app1: association app: shop.service failed after the change`).Has(`version 1 stays active`)
+
+	s.until(s.desk, "for n in 1 2 3 4; do curl -fsS http://app$n:8080; done | grep -c 1.0", "^4")
+	s.until(s.desk, "fleet state show app", `(?s)0 failed, 0 unknown`)
+}

@@ -81,7 +81,9 @@ func (rec *Reconciler) storeDrain(name string, d drain) error {
 }
 
 // drainState tells the leader whether associations keep this host out of service.
-func (rec *Reconciler) drainState(context.Context, *rpc.Empty) (*rpc.DrainStateResponse, error) {
+func (rec *Reconciler) drainState(ctx context.Context, _ *rpc.Empty) (*rpc.DrainStateResponse, error) {
+	rec.failCrashedChanges(ctx)
+
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 

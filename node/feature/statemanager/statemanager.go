@@ -70,6 +70,9 @@ type Reconciler struct {
 
 	hookRunner func(output io.Writer) hookRunner
 
+	// crashedServices is service.Client.CrashedAfter. It is nil without WatchServices.
+	crashedServices func(ctx context.Context, began, ended time.Duration) ([]string, error)
+
 	fetch chan struct{} // signals that a voter has a different list
 	wake  chan struct{} // signals that a run may be due
 	send  chan struct{} // wakes sendReceipts, because a run may have ended or the voters changed
