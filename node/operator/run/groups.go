@@ -112,6 +112,15 @@ var remedies = map[string]string{
 	"InvalidPlatform":   "the document does not run on this platform",
 }
 
+// rerunStates are the keys of remedies that advise a rerun.
+var rerunStates = []string{
+	"DeliveryTimedOut", lostContact, withoutExit, skippedOffline, notAttempted, tooOld, "Interrupted", "Cancelled", "Terminated",
+}
+
+// notForAssociations follows that advice if the voters sent the command. A rerun of a rollout would
+// apply a version that is not active, without a canary and without draining the host.
+const notForAssociations = "; if an association sent it, use this instead: fleet state run NAME"
+
 // Failure is the hosts that did not succeed for the same reason.
 type Failure struct {
 	Hosts                  []string
@@ -155,6 +164,9 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 
 	// A command that reboots has its own advice, because rerunning it would reboot the host again.
 	advice := cmp.Or(a.Reboot.remedy(state, i.ResponseCode), remedies[state])
+	if fleet.IsDerivedID(string(a.Command)) && a.Reboot != ManagedReboot && slices.Contains(rerunStates, state) {
+		advice += notForAssociations
+	}
 	placeholders := strings.NewReplacer("%s", string(a.Command), "NODE", a.Argument(i))
 	return placeholders.Replace(advice)
 }

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,6 +26,23 @@ func TestRemarksIncludeSkipsForThePlatform(t *testing.T) {
 		answers := Answers{Final: map[fleet.NodeID]fleet.InvocationEvent{"1": {Name: "web1", Status: "Success", Reason: reason}}}
 		if got := answers.Remarks(); len(got) != want {
 			t.Errorf("%s: got %v, want %d remarks", reason, got, want)
+		}
+	}
+}
+
+// Wherever the advice is to rerun a command that the voters sent, it also names the way for an association.
+func TestRerunAdviceExceptsAssociations(t *testing.T) {
+	for state, advice := range remedies {
+		if reruns := strings.Contains(advice, "command rerun"); reruns != slices.Contains(rerunStates, state) {
+			t.Errorf("%s: the advice is a rerun: %t, but rerunStates disagrees", state, reruns)
+		}
+	}
+
+	notStarted := fleet.InvocationEvent{Status: "Cancelled", StatusDetails: "Terminated"}
+	for command, want := range map[string]bool{fleet.DerivedID("rollout"): true, fleet.RandomID(): false} {
+		advice := NewAnswers(fleet.CommandID(command)).remedy(notStarted)
+		if strings.Contains(advice, "fleet state run") != want {
+			t.Errorf("%s: got %q, want a mention of fleet state run: %t", command, advice, want)
 		}
 	}
 }
