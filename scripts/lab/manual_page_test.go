@@ -168,7 +168,7 @@ func (p *manualPage) addCommands(first int, lines []string, common manualStep) {
 var varying = []string{
 	`mi-[0-9a-f]{17}`,
 	`[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}`,
-	`(?:[0-9a-f]{4}-){7}[0-9a-f]{4}`,
+	`(?:[0-9a-f]{4}-){7}[0-9a-f]{4}|(?:[0-9a-f]{4}-){4}[0-9a-f-]*…`, // a table cuts its last column if another grows
 	`[0-9a-f]{8,}`,
 	`ed25519:[\w+/-]+`,
 	`\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?Z?)?`,
@@ -482,6 +482,22 @@ func TestManualKeys(t *testing.T) {
 	step := manualStep{output: []string{"signer ed25519:Rg5EQO..."}}
 
 	for output, matches := range map[string]bool{"signer ed25519:LwDO4_l-4WLw": true, "signer none": false} {
+		if err := step.verify(output, 0, map[string]string{}); (err == nil) != matches {
+			t.Errorf("%q: got %v, want a match: %v", output, err, matches)
+		}
+	}
+}
+
+// A voter that lags widens a column of "fleet quorum ls", so the fingerprint no longer fits the terminal.
+func TestManualFingerprintMayBeCut(t *testing.T) {
+	step := manualStep{output: []string{"ctl1 8b39-3c18-7cff-5072-a9d1-51fb-2116-1dc5"}}
+
+	for output, matches := range map[string]bool{
+		"ctl1 5027-16fa-40fd-a05b-75a9-ab32-a029-f0e1": true,
+		"ctl1 5027-16fa-40fd-a05b-75a9-ab32-a029-f…":   true,
+		"ctl1 5027-16fa-40fd-a05b-75a9-ab32-a029-f":    false,
+		"ctl1 …": false,
+	} {
 		if err := step.verify(output, 0, map[string]string{}); (err == nil) != matches {
 			t.Errorf("%q: got %v, want a match: %v", output, err, matches)
 		}
