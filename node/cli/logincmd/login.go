@@ -54,8 +54,8 @@ from the file named by ` + cmdenv.CredentialPassphraseFile + `.
 browser or asks for your password, and gets a lease that expires, by default after 8
 hours. If the browser is on another machine, open the printed link there and paste the
 address of the last page. After the first time, HOST and --provider are optional. A login
-replaces the key of an earlier login, whose shells stay open until it expires or you log
-out. It never replaces an operator's key. Set BROWSER to choose the command that opens
+replaces the key of an earlier login, and renews its shells if the permissions are the
+same. It never replaces an operator's key. Set BROWSER to choose the command that opens
 the link.
 
 Examples:
