@@ -66,17 +66,20 @@ func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pla
 		return nil
 	}
 
-	// Warn about changes that apply would fail on, and about side effects. Review stores nothing.
+	warnOfChanges(env, c, api, plan)
+	if len(plan.Skipped) > 0 {
+		return cmdenv.ExitError(cmdenv.ExitPart) // there may be more differences
+	}
+	return cmdenv.ExitError(cmdenv.ExitFailed) // like diff(1)
+}
+
+// warnOfChanges warns about changes that apply would fail on, and about side effects. It stores nothing.
+func warnOfChanges(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) {
 	env.WarningLines(plan.Obstacles(c.Context, api))
 	reviewing := client.WithReviewer(c.Context, env.WarnOfConsequences)
 	if _, err := api.Review(reviewing, plan.Rehearsal(api)); err != nil {
 		env.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
 	}
-
-	if len(plan.Skipped) > 0 {
-		return cmdenv.ExitError(cmdenv.ExitPart) // there may be more differences
-	}
-	return cmdenv.ExitError(cmdenv.ExitFailed) // like diff(1)
 }
 
 // diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".

@@ -24,7 +24,7 @@ type hostsResult struct {
 	Hosts []associations.Preview `json:"Hosts"`
 }
 
-func diffHosts(env *cmdenv.Env, c *cli.Context, _ *client.Client, plan *folders.Plan) error {
+func diffHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
 	previews, err := plan.PreviewHosts(c.Context, func(association string, hosts int) {
 		fmt.Fprintf(env.Err, "checking association %s on %s\n", association, display.Count(hosts, "host"))
 	})
@@ -53,6 +53,9 @@ func diffHosts(env *cmdenv.Env, c *cli.Context, _ *client.Client, plan *folders.
 	env.Tellf("%s: %d would change, %d unchanged, %d not fully checked, %d failed\n", display.Count(len(previews), "check"),
 		counts[associations.WouldChange], counts[associations.NoChange], counts[associations.NotChecked], counts[associations.CheckFailed])
 	env.WarningLines(plan.Warnings())
+	if len(plan.Changes) > 0 {
+		warnOfChanges(env, c, api, plan)
+	}
 
 	switch {
 	case counts[associations.CheckFailed] > 0:
