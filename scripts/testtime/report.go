@@ -16,6 +16,8 @@ type event struct {
 	Test    string // empty for an event of the whole package
 	Output  string
 	Elapsed float64 // seconds
+
+	OutputType string // "error" or "error-continue" for the message of t.Error or t.Fatal
 }
 
 type verbosity int
@@ -131,6 +133,9 @@ func (r *reporter) handleEnd(p *packageRun, e event) {
 // except that of the tests that passed or were skipped. That keeps a panic or a timeout, whose
 // test has no result.
 func (r *reporter) printResult(p *packageRun) {
+	reasons := map[string][]string{} // the error messages of each test
+	lines := map[string]int{}        // how many lines each test has printed
+
 	for _, e := range p.output {
 		var wanted bool
 		switch {
@@ -142,9 +147,34 @@ func (r *reporter) printResult(p *packageRun) {
 			result := p.tests[e.Test].Action
 			wanted = result != "pass" && result != "skip"
 		}
-		if wanted {
-			fmt.Fprint(r.out, e.Output)
+		if !wanted {
+			continue
 		}
+
+		fmt.Fprint(r.out, e.Output)
+		switch {
+		case strings.HasPrefix(e.OutputType, "error"):
+			reasons[e.Test] = append(reasons[e.Test], e.Output)
+		case strings.HasPrefix(strings.TrimSpace(e.Output), "--- FAIL"):
+			r.repeatReason(reasons[e.Test], lines[e.Test])
+		}
+		lines[e.Test]++
+	}
+}
+
+// A test that has printed more than longLog lines has the first reasonLines of its errors repeated.
+const (
+	longLog     = 20
+	reasonLines = 12
+)
+
+// repeatReason follows the verdict of a test with its errors, if its logs have buried them.
+func (r *reporter) repeatReason(reason []string, printed int) {
+	if printed <= longLog {
+		return
+	}
+	for _, line := range reason[:min(len(reason), reasonLines)] {
+		fmt.Fprint(r.out, line)
 	}
 }
 

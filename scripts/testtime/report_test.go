@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -62,6 +63,16 @@ func TestReport(t *testing.T) {
 			wantError: "failed: a",
 			want:      []string{"got 1, want 2", "tests: 1 passed, 1 failed"},
 			unwanted:  []string{"log of a good test"},
+		},
+		{
+			name: "a long log buries the reason",
+			events: slices.Concat(
+				[]event{{Action: "output", Package: "a", Test: "TestBad", Output: "got 1, want 2\n", OutputType: "error"}},
+				slices.Repeat([]event{output("a", "TestBad", "log of a host")}, longLog),
+				[]event{output("a", "TestBad", "--- FAIL: TestBad"), {Action: "fail", Package: "a"}},
+			),
+			wantError: "failed: a",
+			want:      []string{"log of a host\n--- FAIL: TestBad\ngot 1, want 2\n"},
 		},
 		{
 			name:      "killed",
