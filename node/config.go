@@ -96,6 +96,9 @@ type Config struct {
 	// so that they do not depend on the machine.
 	InventoryTypes []string
 
+	// Home, if set, replaces the home directory of the agent's own account. Test fleets set it.
+	Home string
+
 	// PatchRoot is the directory that scans and patches use as "/". Only tests set it.
 	PatchRoot string
 

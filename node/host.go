@@ -54,6 +54,15 @@ func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit,
 	return process.Run(ctx, spec)
 }
 
+// LookupUser returns the account that a command or session runs as; "" is the agent's own.
+func (n *Node) LookupUser(name string) (process.Account, error) {
+	account, err := process.LookupUser(name)
+	if account.Own && n.cfg.Home != "" {
+		account.Home = n.cfg.Home
+	}
+	return account, err
+}
+
 // Runner runs this host's commands.
 func (n *Node) Runner() statemanager.Runner { return n.commands.Runner }
 

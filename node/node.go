@@ -316,6 +316,7 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 	runner := runcmd.Config{
 		Blobs:      n.space.Blobs,
 		Starter:    n.cfg.Starter,
+		Account:    n.LookupUser,
 		Now:        n.cfg.Now,
 		Cgroups:    n.cfg.Cgroups,
 		Limits:     n.cfg.Limits,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"fleet/node"
 	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/session"
@@ -33,6 +34,7 @@ func TestMain(m *testing.M) {
 	}
 	cmdenv.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
 	agentcmd.AdjustDev = adjustDev
+	agentcmd.AdjustAgent = func(c *node.Config) { c.Home = os.Getenv("HOME") } // not the profile of the tests' user
 	passphrase.Work = 10
 	main := func(args []string) int {
 		// On a busy machine, any command can be slow. So it explains its wait only if a script asks for that.

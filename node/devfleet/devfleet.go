@@ -53,6 +53,10 @@ type Options struct {
 	// read from "inventory" in the node's data directory.
 	Inventory bool
 
+	// Home is the home directory of commands and sessions. The default is an empty directory, so that
+	// a test's shells neither run the user's profile nor write to their history.
+	Home string
+
 	InventoryTypes []string // see node.Config.InventoryTypes
 	PatchRoot      string   // see node.Config.PatchRoot; all nodes share it
 	Program        string   // see node.Config.Program
@@ -103,6 +107,12 @@ func Start(ctx context.Context, o Options) (*Fleet, error) {
 	// restrictive modes.
 	if err := errors.Join(os.MkdirAll(o.Dir, 0o711), os.Chmod(o.Dir, 0o711)); err != nil {
 		return nil, fmt.Errorf("create %s: %w", o.Dir, err)
+	}
+	if o.Home == "" {
+		o.Home = filepath.Join(o.Dir, "home")
+		if err := os.Mkdir(o.Home, 0o700); err != nil {
+			return nil, fmt.Errorf("create the home directory: %w", err)
+		}
 	}
 
 	f := &Fleet{opts: o, root: filepath.Join(o.Dir, "root.key"), cgroups: process.OpenCgroups(), restoreGC: func() {}}

@@ -103,6 +103,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		Limits:         process.Limits{Tasks: maxTasks},
 		Sessions:       sessionbroker.Policy{Auditors: f.opts.Auditors},
 		InventoryTypes: f.opts.InventoryTypes,
+		Home:           f.opts.Home,
 		PatchRoot:      f.opts.PatchRoot,
 		Program:        f.opts.Program,
 	})

@@ -130,7 +130,8 @@ func followDemo(t *testing.T, clone string, start readmeStep, others []readmeSte
 	_ = demo.Wait()                     // make reports the interruption as an error
 	output("test ! -L bin/demo-env")
 
-	t.Log("the commands that the demo suggests:\n" + output("DEMO_ONCE=1 scripts/demo.sh"))
+	// One of these starts a shell, which must not run the profile of the tests' user.
+	t.Log("the commands that the demo suggests:\n" + output("HOME="+t.TempDir()+" DEMO_ONCE=1 scripts/demo.sh"))
 }
 
 // TestTutorial types the commands of docs/start/first-hour.md, and then asks dpkg what they installed.

@@ -208,6 +208,9 @@ func newNodeConfig(env *cmdenv.Env, cfg *config.Config, log *slog.Logger, levels
 	}, nil
 }
 
+// AdjustAgent lets tests set what no configuration file can.
+var AdjustAgent = func(*node.Config) {}
+
 // runHost starts the node, and reports its state to the service manager until it stops.
 func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier) error {
 	env.Sent = true
@@ -222,6 +225,7 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 	if err != nil {
 		return err
 	}
+	AdjustAgent(&nodeConfig)
 	n, err := node.New(nodeConfig)
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ func DevCommand(env *cmdenv.Env) *cli.Command {
 		Name: "dev", Category: cmdenv.CategoryHost, Usage: "run a local test fleet in this terminal",
 		Description: `Run real hosts, certificates and Raft in one process on loopback. When the fleet is
 ready, source DIR/env to use it from a shell. DIR/auditor.key is the key for
-"fleet session replay".
+"fleet session replay". Commands and sessions run as you, in your $HOME.
 
 Ctrl-C stops the fleet and, unless you set --dir, deletes DIR.
 
@@ -97,6 +97,7 @@ func dev(env *cmdenv.Env, c *cli.Context) (err error) {
 		Quorum:     voters,
 		Version:    env.Version,
 		Logger:     log,
+		Home:       env.Home,
 		Inventory:  true,
 		Auditors:   []age.Recipient{auditor.Recipient()},
 		Parameters: env.Getenv("FLEET_PARAMETERS"),

@@ -105,9 +105,9 @@ func (p *Part) emergencyAccount(user string) (process.Account, error) {
 		return process.Account{}, fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
 	}
 	if user == "root" { // as for commands, "root" means the agent's own account
-		return process.LookupUser("")
+		return p.host.LookupUser("")
 	}
-	return process.LookupUser(user)
+	return p.host.LookupUser(user)
 }
 
 // runEmergency serves emergency sessions until ctx is done.

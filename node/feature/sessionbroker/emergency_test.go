@@ -52,6 +52,12 @@ func (h *testHost) AddCollector(inventory.Collector)           {}
 func (h *testHost) RecordingPolicies() []association.Recording { return h.policies }
 func (h *testHost) Voters() []fleet.NodeID                     { return h.voterIDs }
 
+func (h *testHost) LookupUser(name string) (process.Account, error) {
+	account, err := process.LookupUser(name)
+	account.Home = h.dir
+	return account, err
+}
+
 func (h *testHost) RunProcess(context.Context, process.Spec) (process.Exit, error) {
 	return process.Exit{}, net.ErrClosed
 }

@@ -48,6 +48,7 @@ type Host interface {
 	RootKey(certificate []byte) (fleet.PublicKey, error)
 	File(name string) string
 	InFleet() context.Context
+	LookupUser(name string) (process.Account, error)
 	RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error)
 	RecordingPolicies() []association.Recording
 	ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error)
