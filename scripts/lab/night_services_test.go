@@ -4,6 +4,7 @@ package lab_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"fleet/scripts/lab"
@@ -81,5 +82,38 @@ func TestNightLateCrash(t *testing.T) {
 	p.typed(0, "fleet patch scan host2")
 	if got := p.do(0, "status", "host2").Nodes[0].Report; len(got.Stopped) != 0 {
 		t.Errorf("after the repair: got the stopped services %q, want none", got.Stopped)
+	}
+}
+
+// An update replaces the program of a service whose unit is in another package. The service then
+// crashes now and then, and systemd has always restarted it by the time that fleet looks.
+func TestNightSlowRestartLoop(t *testing.T) {
+	t.Parallel()
+	p := newPatches(t, 1, 1)
+	host := p.hosts[0]
+	p.publish("split-daemon", "1.1")
+	host.Sh("apt-get update && NEEDRESTART_SUSPEND=1 apt-get install -y lab-common").OK()
+	p.publish("split-daemon", "1.2")
+	p.do(0, "install", "host1", "--watch", "1s", "--yes")
+
+	// The service ends on a signal. It returns what a scan reports once the service is running again.
+	scanAfter := func(signal string) []string {
+		host.Sh("systemctl kill -s " + signal + " lab-common; sleep 1; until systemctl is-active -q lab-common; do sleep 0.2; done").OK()
+		return p.do(0, "scan", "host1").Nodes[0].Report.Stopped
+	}
+
+	for _, signal := range []string{"TERM", "TERM", "KILL"} {
+		if got := scanAfter(signal); len(got) != 0 {
+			t.Errorf("clean exits and one crash are no loop, but after SIG%s, a scan reports %q", signal, got)
+		}
+	}
+	if got := scanAfter("KILL"); !slices.Equal(got, []string{"lab-common.service (keeps restarting)"}) {
+		t.Errorf("after a second crash, a scan reports %q", got)
+	}
+	p.until(p.desk, "fleet patch status host1 -o csv", `NON_COMPLIANT,.*keeps restarting`)
+
+	host.Sh("systemctl restart lab-common").OK()
+	if got := p.do(0, "scan", "host1").Nodes[0].Report.Stopped; len(got) != 0 {
+		t.Errorf("after a manual restart, a scan reports %q", got)
 	}
 }

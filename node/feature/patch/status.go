@@ -163,6 +163,7 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 		period = 0
 		w.keepReportedServices()
 	}
+	w.reportSlowLoops(late)
 	down, err := w.servicesLeftDown(cleanupCtx, period)
 	w.report.Stopped = textlist.Union(w.report.Stopped, down)
 	w.dateStoppedServices(late)
@@ -181,7 +182,7 @@ func (w *worker) reportServicesStillDown(ctx context.Context) {
 	if w.report.Error == "" && ctx.Err() == nil {
 		w.saved.Unchecked = nil
 		w.saved.MayVanish = nil
-		w.saved.endProbations()
+		w.saved.endProbations(late)
 		if len(w.report.Stopped) == 0 {
 			w.saved.WatchSeconds = 0
 		}

@@ -1,13 +1,13 @@
 package patch
 
-// An updated service is one that runs, and whose unit belongs to a package that an installation
-// replaces. These services are the most likely to break, so they get two more checks than the others
-// in services.go:
+// An updated service is one that runs, and whose unit or main program belongs to a package that an
+// installation replaces. These services are the most likely to break, so they get two more checks than
+// the others in services.go:
 //
 //   - A canary has tested a package's new version only if its service ran there. The first host on
 //     which it runs is therefore a canary too.
 //   - Such a service can fail after the watch has ended. It stays on probation for a while, and a
-//     failure in that time counts as one that the installation caused.
+//     failure or restart loop in that time counts as one that the installation caused.
 
 import (
 	"context"
@@ -43,6 +43,10 @@ func (w *worker) updatedServices(ctx context.Context) (map[string]patchspec.Targ
 	if err != nil {
 		return nil, err
 	}
+	programs, err := serviceClient(w.tools).MainPrograms(ctx, w.tools.Path("/proc"), running)
+	if err != nil {
+		return nil, err
+	}
 
 	updated := map[string]patchspec.Target{}
 	for _, s := range w.report.Plan.Steps {
@@ -54,7 +58,7 @@ func (w *worker) updatedServices(ctx context.Context) (map[string]patchspec.Targ
 		if err != nil {
 			return nil, err
 		}
-		for _, name := range service.DefinedBy(files, running) {
+		for _, name := range slices.Concat(service.DefinedBy(files, running), service.RunFrom(files, programs)) {
 			updated[name] = s.Target()
 		}
 	}
@@ -85,13 +89,17 @@ func (s *Saved) beginProbation(open *Run) {
 }
 
 // endProbations forgets the services whose probation is over. They must have been checked since.
-func (s *Saved) endProbations() {
-	maps.DeleteFunc(s.Probation, func(_ string, u ServiceUpdate) bool { return now().Sub(u.At) > probation })
+// A service in a restart loop stays, because any other check can find it running.
+func (s *Saved) endProbations(late []lateFailure) {
+	maps.DeleteFunc(s.Probation, func(name string, u ServiceUpdate) bool {
+		loops := func(f lateFailure) bool { return f.Name == name && f.State == service.Restarting }
+		return now().Sub(u.At) > probation && !slices.ContainsFunc(late, loops)
+	})
 }
 
-// A lateFailure is an updated service that failed during its probation, and is still down.
+// A lateFailure is an updated service that failed during its probation, and is still down or restarting.
 type lateFailure struct {
-	name   string
+	service.Problem
 	at     time.Time
 	update ServiceUpdate
 }
@@ -100,25 +108,47 @@ type lateFailure struct {
 func (s *Saved) lateFailures(ctx context.Context, t *pkgtool.Tools) (late []lateFailure, _ error) {
 	names := slices.Sorted(maps.Keys(s.Probation))
 	failedFor, err := serviceClient(t).FailedFor(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+
 	for _, name := range names {
-		age, failed := failedFor[name]
-		failure := lateFailure{name: name, at: now().Add(-age).Truncate(time.Second), update: s.Probation[name]}
-		if failed && failure.at.Sub(failure.update.At) <= probation {
+		failure := lateFailure{Problem: service.Problem{Name: name}, update: s.Probation[name]}
+		if age, failed := failedFor[name]; failed {
+			failure.State, failure.at = "failed", now().Add(-age).Truncate(time.Second)
+		} else {
+			failure.State = service.Restarting
+			failure.at, err = serviceClient(t).LoopBegan(ctx, name, failure.update.At, probation)
+		}
+		if err != nil {
+			return late, err
+		}
+
+		if !failure.at.IsZero() && failure.at.Sub(failure.update.At) <= probation {
 			late = append(late, failure)
 		}
 	}
-	return late, err
+	return late, nil
 }
 
 // adoptLateFailures makes the state what it would be had these services failed during the watch.
 func (s *Saved) adoptLateFailures(late []lateFailure) {
 	var down patchspec.Report
 	for _, failure := range late {
-		s.Unchecked = textlist.Union(s.Unchecked, []string{failure.name})
+		s.Unchecked = textlist.Union(s.Unchecked, []string{failure.Name})
 		s.WatchSeconds = max(s.WatchSeconds, failure.update.WatchSeconds)
-		down.Stopped = append(down.Stopped, service.Problem{Name: failure.name, State: "failed"}.String())
+		down.Stopped = append(down.Stopped, failure.String())
 	}
 	if s.Trouble == "" {
 		s.Trouble = down.ServicesProblem()
+	}
+}
+
+// reportSlowLoops adds the services that keep restarting, although they may have passed a watch.
+func (w *worker) reportSlowLoops(late []lateFailure) {
+	for _, failure := range late {
+		if failure.State == service.Restarting && !slices.Contains(serviceNames(w.report.Stopped), failure.Name) {
+			w.report.Stopped = textlist.Union(w.report.Stopped, []string{failure.String()})
+		}
 	}
 }

@@ -56,6 +56,47 @@ func TestRunningServiceIsATrialOfItsOwn(t *testing.T) {
 	}
 }
 
+// The package tool has no unit, but db.service runs its program.
+func TestServiceThatRunsAnUpdatedProgram(t *testing.T) {
+	t.Parallel()
+	const program = "; File: /usr/lib/tool/server"
+	h := withService(newAptHost(t, "tool 1"+program))
+	h.security("tool 2" + program)
+	h.setService(dbRunning + " MainPID=42")
+	h.sh("mkdir -p proc/42; ln -s /usr/lib/tool/server proc/42/exe")
+	same(t, "problem of the update", h.install(Order{}).Problem(), "")
+
+	h.setService(dbFailed)
+
+	same(t, "state", h.leaderSees(), rpc.PatchStateResponse{Trouble: dbIsDown, ServiceDown: true})
+}
+
+// An updated service runs whenever it is checked, because systemd restarts it.
+func TestRestartsAfterTheWatch(t *testing.T) {
+	t.Parallel()
+	h := newUpdatedServiceHost(t)
+	h.write("/journalctl", `cat "${0%/*}/failures"`)
+	h.program("sh", h.Path("/journalctl"))
+	h.sh("mv usr/local/bin/sh usr/local/bin/journalctl")
+	h.install(Order{Command: "update"})
+
+	const justStarted = dbRunning + " ActiveEnterTimestampMonotonic=1000000000000000" // later than any uptime
+	failure := fmt.Sprintf("%d.000001 db1 systemd[1]: db.service: Failed with result 'signal'.\n", now().Unix())
+
+	for _, c := range []struct{ name, restarts, journal, want string }{
+		{"it exits on purpose", "NRestarts=9", "", ""},
+		{"it crashed once", "NRestarts=1", failure, ""},
+		{"it crashed twice", "NRestarts=2", failure + failure, patchspec.ServicesDown + "db.service (keeps restarting)"},
+		{"an operator restarted it", "NRestarts=0", failure + failure, ""},
+	} {
+		h.setService(justStarted + " " + c.restarts)
+		h.write("/failures", c.journal)
+
+		same(t, c.name+": trouble for the leader", h.leaderSees().Trouble, c.want)
+		same(t, c.name+": problem of a scan", h.scan("").ServicesProblem(), c.want)
+	}
+}
+
 // An updated service passes the watch, and fails a little later.
 func TestFailureAfterTheWatch(t *testing.T) {
 	t.Parallel()

@@ -4,7 +4,9 @@ package service
 
 import (
 	"context"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -42,4 +44,31 @@ func DefinedBy(files, services []string) (defined []string) {
 		}
 	}
 	return defined
+}
+
+// MainPrograms returns the file that the main process of each service executes. proc is the path of /proc.
+// A service that has no main process, or has just ended, is left out.
+func (c Client) MainPrograms(ctx context.Context, proc string, services []string) (map[string]string, error) {
+	units, err := c.ShowAll(ctx, "Id,MainPID", services)
+	programs := map[string]string{}
+	for name, u := range units {
+		if program, err := os.Readlink(filepath.Join(proc, u["MainPID"], "exe")); err == nil {
+			programs[name] = strings.TrimSuffix(program, " (deleted)") // an earlier update has replaced it
+		}
+	}
+	return programs, err
+}
+
+// RunFrom returns the services whose main program is among the files. Its package need not be that
+// of the unit: on Debian, postgresql-common has the unit, and postgresql-15 the server.
+func RunFrom(files []string, programs map[string]string) (services []string) {
+	// A package may list /sbin/sshd on a system where /sbin is a link to /usr/sbin.
+	withoutUsr := func(file string) string { return strings.TrimPrefix(file, "/usr") }
+
+	for name, program := range programs {
+		if slices.ContainsFunc(files, func(file string) bool { return withoutUsr(file) == withoutUsr(program) }) {
+			services = append(services, name)
+		}
+	}
+	return services
 }

@@ -20,3 +20,17 @@ func TestDefinedBy(t *testing.T) {
 		}
 	}
 }
+
+func TestRunFrom(t *testing.T) {
+	programs := map[string]string{"postgresql@15-main.service": "/usr/lib/postgresql/15/bin/postgres", "ssh.service": "/usr/sbin/sshd"}
+	for file, want := range map[string][]string{
+		"/usr/lib/postgresql/15/bin/postgres": {"postgresql@15-main.service"},
+		"/usr/lib/postgresql/16/bin/postgres": nil,
+		"/sbin/sshd":                          {"ssh.service"},
+		"/usr/sbin":                           nil,
+	} {
+		if got := RunFrom([]string{file}, programs); !slices.Equal(got, want) {
+			t.Errorf("%s is run by %q, want %q", file, got, want)
+		}
+	}
+}

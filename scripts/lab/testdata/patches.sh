@@ -114,6 +114,13 @@ late-crash) # late-crash VERSION: a service that fails once /run/crash exists
 	service lab-daemon 'ExecStart=/bin/sh -c "until [ -e /run/crash ]; do sleep 0.2; done; exit 1"' 'systemctl try-restart lab-daemon'
 	deb security lab-daemon "$2"
 	;;
+split-daemon) # split-daemon VERSION: as with Debian's PostgreSQL, the program and the unit are in two packages
+	mkdir -p /root/build/lab-server/usr/lib/lab
+	cp /bin/sleep /root/build/lab-server/usr/lib/lab/server
+	deb security lab-server "$2"
+	service lab-common 'ExecStart=/usr/lib/lab/server 1000000\nRestart=always'
+	deb security lab-common 1.0 'Depends: lab-server'
+	;;
 db) # db VERSION [COMMAND]: a service that answers on port 5432 unless it is drained
 	service lab-db "ExecStart=${3:-/usr/bin/python3 -m http.server -d /srv 5432}" '/root/stop-at configure; systemctl restart lab-db || true'
 	deb security lab-db "$2"
