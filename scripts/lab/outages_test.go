@@ -124,3 +124,18 @@ func TestCrashAfterCanaryFailsRollout(t *testing.T) {
 	s.until(s.desk, "for n in 1 2 3 4; do curl -fsS http://app$n:8080; done | grep -c 1.0", "^4")
 	s.until(s.desk, "fleet state show app", `(?s)0 failed, 0 unknown`)
 }
+
+// A service crashes after its rollout has passed, on a host that is in no cluster. The association
+// runs only once, so no later run would notice.
+func TestCrashAfterRolloutIsReported(t *testing.T) {
+	t.Parallel()
+	p := newPatches(t, 1, 1)
+	host := p.hosts[0]
+	p.typed(0, "fleet state put shop --node host1 --schedule once --yes -- systemd-run --unit shop sleep 1000")
+	p.typed(0, "fleet compliance")
+
+	host.Sh("systemctl kill -s KILL shop; until systemctl is-failed -q shop; do sleep 0.2; done").OK()
+
+	p.until(p.desk, "fleet state show shop", `host1 .*shop.service failed after the change`)
+	p.typed(2, "fleet compliance")
+}

@@ -1,22 +1,27 @@
 package statemanager
 
-// A service can crash after a host has reported success, while the rollout continues on other hosts.
-// Before each member of a cluster leaves service, the leader asks the others for their drains. A host
-// then looks at the services that its change started, and fails the change after all if one has crashed.
-// That holds the cluster back, so the rollout fails before it breaks another member.
+// A service can crash after a host has reported that a rollout succeeded. So for a while, the host keeps
+// looking at the services that the change started, and fails the change after all if one has crashed.
+//
+// It also looks whenever the leader asks for its drains, which the leader does before another member of
+// the cluster leaves service. A crash then holds the cluster back, so that a rollout with hooks fails
+// before it breaks another member.
 
 import (
 	"context"
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/lib/textlist"
 	"fleet/node/system/pkgtool"
 	"fleet/node/system/service"
 )
 
-// crashesCountFor limits how long after a change a crash is blamed on it, as in patching.
-const crashesCountFor = time.Hour
+const (
+	crashesCountFor = time.Hour // how long after a change a crash is blamed on it, as in patching
+	crashPoll       = 15 * time.Second
+)
 
 // WatchServices lets the Reconciler ask systemd for crashes. Call it before Run, if the agent owns its machine.
 func (rec *Reconciler) WatchServices() {
@@ -25,6 +30,13 @@ func (rec *Reconciler) WatchServices() {
 		return
 	}
 	rec.crashedServices = service.Client(tools.Query).CrashedAfter
+}
+
+// followCrashes checks the recent changes until ctx is done.
+func (rec *Reconciler) followCrashes(ctx context.Context) {
+	for rec.crashedServices != nil && sleep.For(ctx, crashPoll) {
+		rec.failCrashedChanges(ctx)
+	}
 }
 
 // failCrashedChanges records a failure for each change on trial whose service has crashed.
@@ -44,8 +56,8 @@ func (rec *Reconciler) failCrashedChanges(ctx context.Context) {
 	}
 }
 
-// changesOnTrial returns, by association, the recent rollouts with hooks that have succeeded on this
-// host, and whose revision is not active. Scheduled runs look after an active one.
+// changesOnTrial returns, by association, the recent rollouts that have succeeded on this host. Once
+// another run has followed, its result describes the host instead.
 func (rec *Reconciler) changesOnTrial() map[string]run {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
@@ -53,13 +65,7 @@ func (rec *Reconciler) changesOnTrial() map[string]run {
 	changes := map[string]run{}
 	for name, r := range rec.records {
 		last := r.last()
-		if last == nil || !last.Rollout || last.isOpen() || last.Status == fleet.SyncFailed || r.PassedHooks == nil {
-			continue
-		}
-
-		assigned := rec.list.Find(name)
-		active := assigned != nil && assigned.Revision == last.Revision
-		if !active && rec.host.Now().Sub(last.endTime()) < crashesCountFor {
+		if last != nil && last.Rollout && last.succeeded() && rec.host.Now().Sub(last.endTime()) < crashesCountFor {
 			changes[name] = *last
 		}
 	}
@@ -77,7 +83,21 @@ func (rec *Reconciler) failChange(ctx context.Context, name string, change run, 
 	}
 
 	rec.finish(name, change, fleet.SyncFailed, reason)
+	if !rec.crashHoldsCluster(name, change) {
+		return
+	}
 	if err := rec.storeDrain(name, drain{Failure: reason}); err != nil {
 		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
+}
+
+// crashHoldsCluster reports whether a change has hooks, and is not active yet. For an active revision,
+// a hold would also keep out the release that fixes the crash.
+func (rec *Reconciler) crashHoldsCluster(name string, change run) bool {
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+
+	assigned := rec.list.Find(name)
+	active := assigned != nil && assigned.Revision == change.Revision
+	return rec.records[name].PassedHooks != nil && !active
 }

@@ -54,6 +54,24 @@ func TestCrashOfTheActiveVersionHoldsNothingBack(t *testing.T) {
 
 		w.rollOutCrashingChange(active.Revision)
 
-		w.expectDrain(fleet.SyncInSync, "", "free")
+		w.expectDrain(fleet.SyncFailed, "shop.service failed after the change", "free")
+	})
+}
+
+// Outside a cluster, no leader asks, so the host must look by itself.
+func TestCrashIsReportedWithoutAnyoneAsking(t *testing.T) {
+	inWorld(t, func(w *world) {
+		active := w.hooked("app", "1", workingHooks)
+		w.assign(active)
+		w.expectStarted("the active version", "before", "1", "after", "health")
+		w.rollOutCrashingChange(active.Revision)
+
+		ctx, cancel := context.WithTimeout(w.t.Context(), crashPoll+time.Second)
+		defer cancel()
+		w.followCrashes(ctx)
+
+		if row := w.Status()[0]; row.Status != string(fleet.SyncFailed) {
+			w.t.Errorf("got the status %s (%s), want a failure", row.Status, row.Reason)
+		}
 	})
 }

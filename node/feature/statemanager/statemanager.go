@@ -195,6 +195,7 @@ func (rec *Reconciler) Run(ctx context.Context) error {
 		wg.Go(func() { rec.sendReceipts(working) })
 		wg.Go(func() { rec.finishAbandoned(working) })
 		wg.Go(func() { rec.followSlots(working) })
+		wg.Go(func() { rec.followCrashes(working) })
 
 		// Leaving the fleet only prevents new runs. Those in progress use ctx.
 		rec.schedule(ctx, working.Done(), &wg)
