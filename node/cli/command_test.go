@@ -369,3 +369,18 @@ func TestProgressIsRateLimited(t *testing.T) {
 		t.Errorf("written %d times after it was cleared, want 11", n)
 	}
 }
+
+// A rerun of a rollout omits any drain scripts, so a person must agree to that.
+func TestRerunOfARolloutAsks(t *testing.T) {
+	w, _ := startFleet(t, 1, 1)
+	w.succeeds(t, "state", "put", "app", "--all", "--", "true")
+	rollout := w.newest(t)
+
+	w.InTTY = true
+	w.stdin.WriteString("n\n")
+	w.check(t, cmdenv.ExitFailed, ``, `(?s)fleet state run NAME.*Repeat only the document\? \[y/N\]`, "command", "rerun", rollout)
+
+	if newest := w.newest(t); newest != rollout {
+		t.Errorf("the command %s was sent although the answer was no", newest)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/remoterun"
+	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/run"
 )
@@ -89,6 +90,13 @@ func rerun(env *cmdenv.Env, c *cli.Context) error {
 		names := display.EscapeCell(cmdenv.FoldViews(command.Nodes))
 		summary := display.EscapeCell(display.Truncate(run.Summary(d.Command), 100))
 		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
+
+		// A note has said what is left out, which can be the scripts that drain the hosts.
+		if sentByVoters := fleet.IsDerivedID(d.Command.CommandId); sentByVoters && env.InTTY {
+			if err := env.ConfirmUnlessYes(c, "Repeat only the document?"); err != nil {
+				return err
+			}
+		}
 	}
 	return remoterun.Launch(env, c, api, command)
 }
