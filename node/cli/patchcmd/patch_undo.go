@@ -260,7 +260,11 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 	}
 
 	holdErr := finishHolds()
-	p.env.Say("undone versions stay on hold until: fleet patch release SET")
+	if downgradeErr != nil {
+		p.env.Say("the undo is incomplete; only on the hosts that it has reached, versions stay on hold until: fleet patch release SET")
+	} else {
+		p.env.Say("undone versions stay on hold until: fleet patch release SET")
+	}
 	p.warnOfUnplannedHosts()
 	return cmp.Or(downgradeErr, holdErr)
 }
