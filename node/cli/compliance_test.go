@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
@@ -78,5 +79,35 @@ func TestComplianceEvidence(t *testing.T) {
 		if fails := string(h.ID) == id; (h.Status == patching.NonCompliant) != fails || (len(h.Rows) == 1) != fails || h.Captured.IsZero() {
 			t.Errorf("%+v; only %s must fail", h, id)
 		}
+	}
+}
+
+// A service can have died since its host last reported, so a person is told how old a result is.
+func TestTerminalShowsTheAgeOfInventory(t *testing.T) {
+	w, _ := startFleet(t, 1, 1, func(o *devfleet.Options) {
+		o.Inventory = true
+		o.InventoryTypes = []string{"AWS:InstanceInformation"}
+	})
+	const sql = "SELECT node FROM instance WHERE PlatformId = 'plan9'"
+	rule := filepath.Join(t.TempDir(), "no-plan9.sql")
+	placeFile(t, rule, sql)
+	collected := time.Now()
+	w.succeeds(t, "inventory", "collect")
+	w.succeeds(t, "rule", "put", rule)
+
+	for _, c := range []struct {
+		terminal bool
+		age      time.Duration
+		stderr   string
+	}{
+		{true, 90 * time.Second, `^note: the oldest data in this result was collected \w+ ago\n$`},
+		{true, 0, `^$`},
+		{false, 90 * time.Second, `^$`},
+	} {
+		w.ErrTTY = c.terminal
+		w.Now = func() time.Time { return collected.Add(c.age) }
+
+		w.check(t, cmdenv.ExitDone, ``, c.stderr, "query", sql)
+		w.check(t, cmdenv.ExitDone, `no-plan9 +\w+ +1 `, c.stderr, "compliance")
 	}
 }

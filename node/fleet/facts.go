@@ -35,6 +35,9 @@ type QueryInventoryResult struct {
 	Hosts   int            `json:"Hosts"`
 	Unknown []UnknownFacts `json:"Unknown"`
 
+	// Captured is when the oldest data of the other hosts was collected. Voters set it from release 0.6.0.
+	Captured Instant `json:"Captured,omitempty"`
+
 	Nodes    []QueriedNode `json:"Nodes,omitempty"`    // every host, if ListNodes was set
 	NoData   bool          `json:"NoData,omitempty"`   // At is before the start of the history
 	Warnings []string      `json:"Warnings,omitempty"` // why the result may mislead

@@ -110,6 +110,7 @@ func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standin
 	if err := printComplianceReport(env, c, r, account); err != nil {
 		return err
 	}
+	noteAge(env, c, r.OldestPassingData())
 
 	anyViolation := len(r.Hosts) > 0
 	unknownFails := r.Unknown && opt.Strict.Get(c)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -116,7 +117,16 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 	}
 	env.QueryWarnings(a.Warnings...)
 	env.UnknownHosts(a)
+	noteAge(env, c, a.Captured)
 	return nil
+}
+
+// noteAge tells a person that a result does not describe this very minute. Cron would mail such a note.
+func noteAge(env *cmdenv.Env, c *cli.Context, oldest fleet.Instant) {
+	isOld := oldest != 0 && env.Now().Sub(time.Unix(0, oldest.Nanos())) >= time.Minute
+	if isOld && env.ErrTTY && !cmdenv.Opt.At.IsSet(c) {
+		env.Notes([]string{"the oldest data in this result was collected " + display.Ago(env.Now(), oldest)})
+	}
 }
 
 // printSchema prints the tables, or the columns of the tables that the arguments name.

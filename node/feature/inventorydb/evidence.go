@@ -92,8 +92,12 @@ func (q *queryRun) addHostCoverage(r *fleet.QueryInventoryResult, now time.Time)
 	for _, n := range nodes {
 		host := hosts[n.ID]
 		verdict, captured := q.assessHost(n, host, types, scans)
-		if needsReports && (!host.current || verdict.Problem != "") {
+		switch {
+		case !needsReports:
+		case !host.current || verdict.Problem != "":
 			r.Unknown = append(r.Unknown, verdict)
+		case r.Captured == 0 || fleet.InstantOf(captured) < r.Captured:
+			r.Captured = fleet.InstantOf(captured)
 		}
 		if q.request.ListNodes {
 			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(captured)})

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/fleet"
+	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 )
@@ -66,4 +68,19 @@ func (r *Report) Evidence(at string, now time.Time) Evidence {
 		x.Rules = append(x.Rules, rule)
 	}
 	return x
+}
+
+// OldestPassingData returns when the oldest inventory with which a host passes a rule was collected, or 0.
+func (r *Report) OldestPassingData() (oldest fleet.Instant) {
+	for _, s := range r.Rules {
+		for _, h := range s.Hosts {
+			if s.Query == "" || h.Status != patching.Compliant || h.Captured.IsZero() {
+				continue
+			}
+			if captured := fleet.InstantOf(h.Captured.UnixNano()); oldest == 0 || captured < oldest {
+				oldest = captured
+			}
+		}
+	}
+	return oldest
 }
