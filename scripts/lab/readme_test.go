@@ -4,7 +4,6 @@ package lab_test
 
 import (
 	"bufio"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -81,8 +80,10 @@ func TestReadme(t *testing.T) {
 	inClone := slices.IndexFunc(steps, func(s readmeStep) bool { return s.prompt != "$" })
 	followDemo(t, clone, steps[0], steps[1:inClone])
 
-	hosts, laptop := followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
-	laptop.Fleet("patch", "status").OK().Has(fmt.Sprintf(`varnish.all .* Missing +%d `, len(hosts)))
+	// The README ends with a scan, and says that it lists the missing patches.
+	scan := &steps[len(steps)-1]
+	scan.output = append(scan.output, "varnish.all ... Missing 3 host[1-3]")
+	followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
 }
 
 // followDemo starts the demo, and types the other steps in a second shell while it runs.
@@ -139,7 +140,7 @@ func TestTutorial(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux", "ssh", "/usr/sbin/sshd", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
 
-	hosts, _ := followInstallation(t, lab.Build(t, false), pageSteps(t, "../../docs/start/first-hour.md"))
+	hosts := followInstallation(t, lab.Build(t, false), pageSteps(t, "../../docs/start/first-hour.md"))
 
 	for _, h := range hosts {
 		h.Sh("dpkg-query -W varnish").OK().Has(`\s7\.1\.1-2\n`)
@@ -147,11 +148,11 @@ func TestTutorial(t *testing.T) {
 }
 
 // followInstallation types the steps on a laptop that has the binary, beside three hosts that do not.
-func followInstallation(t *testing.T, binary string, steps []readmeStep) (hosts []*lab.Host, laptop *lab.Host) {
+func followInstallation(t *testing.T, binary string, steps []readmeStep) []*lab.Host {
 	names := []string{"host1", "host2", "host3", "laptop"}
 	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20, Binary: binary})
-	hosts = l.Hosts()[:3]
-	laptop = l.Host("laptop")
+	hosts := l.Hosts()[:3]
+	laptop := l.Host("laptop")
 
 	// What a user's hosts already have: ssh, and a mirror with a security update.
 	mirror := hosts[0]
@@ -194,5 +195,5 @@ func followInstallation(t *testing.T, binary string, steps []readmeStep) (hosts 
 		}
 		s.check(t, screen)
 	}
-	return hosts, laptop
+	return hosts
 }
