@@ -8,7 +8,6 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 )
 
@@ -16,10 +15,11 @@ import (
 // replicate from the leader, so that each can answer queries.
 //
 // A report is a signed list of digests. The rows that each digest names, its "content", are stored
-// separately, because hosts share them. One RPC serves three kinds of requests:
+// separately, because hosts share them. One RPC serves four kinds of requests:
 //
 //   - Reports are numbered as they arrive. A follower long-polls for those after its position.
 //   - For each new report, it requests the contents that it lacks.
+//   - Before a query, it asks for the newest number; see copywait.go.
 //   - Once a day, it asks whether the leader has history from before its own, and fetches it in chunks.
 
 const (
@@ -42,6 +42,8 @@ func (d *DB) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.In
 	}
 
 	switch {
+	case req.Newest:
+		return resp, d.addNewest(ctx, resp)
 	case req.Before != 0:
 		return resp, d.withOpenIndex(ctx, func() error { return d.readCopyChunk(day(req.Before), req.Offset, resp) })
 	case len(req.Contents) > 0:
@@ -49,6 +51,17 @@ func (d *DB) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.In
 	default:
 		return d.awaitReports(ctx, resp)
 	}
+}
+
+// addNewest sets resp.Last to the number of the newest report.
+func (d *DB) addNewest(ctx context.Context, resp *rpc.InventoriesResponse) error {
+	if !d.exists() {
+		return nil
+	}
+	return d.withOpenIndex(ctx, func() (err error) {
+		resp.Last, err = d.reports.newest()
+		return err
+	})
 }
 
 // addContents adds those of the requested contents to resp that are stored and fit.
@@ -124,7 +137,7 @@ func (d *DB) replicate(ctx context.Context) {
 			position = rpc.InventoriesRequest{}
 		}
 		if leader == "" || leader == d.host.ID() {
-			sleep.For(ctx, copyPause)
+			d.copier.pause(ctx)
 			continue
 		}
 
@@ -140,7 +153,7 @@ func (d *DB) replicate(ctx context.Context) {
 		copyErr := d.copyFrom(ctx, leader, &position)
 		if err := errors.Join(historyErr, copyErr); err != nil {
 			d.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
-			sleep.For(ctx, copyPause)
+			d.copier.pause(ctx)
 		}
 	}
 }
@@ -186,6 +199,7 @@ func (d *DB) copyFrom(ctx context.Context, leader fleet.NodeID, position *rpc.In
 	}
 
 	position.Boot, position.After = resp.Boot, resp.Last
+	d.copier.position.Store(&copyPosition{boot: resp.Boot, last: resp.Last})
 	return nil
 }
 

@@ -58,6 +58,7 @@ type DB struct {
 	held       sync.Map          // fleet.NodeID -> held; read on each heartbeat
 	querySlots *quota.Queue[any] // by Question.Caller
 	oldScans   atomic.Pointer[fleet.Warning]
+	copier     copier
 
 	mu        sync.Mutex // guards what follows
 	ended     bool
@@ -79,6 +80,7 @@ func New(h Host) *DB {
 		boot:       rand.Text(),
 		queryTime:  queryTime,
 		querySlots: quota.NewQueue[any](maxConcurrent, maxConcurrent),
+		copier:     copier{wake: make(chan struct{}, 1)},
 		changed:    make(chan struct{}),
 	}
 }

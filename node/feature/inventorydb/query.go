@@ -81,6 +81,7 @@ func (d *DB) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult
 	if err != nil {
 		return nil, err
 	}
+	d.awaitLeadersReports(ctx)
 
 	release, ok := d.querySlots.Acquire(ctx, q.Caller)
 	if !ok {

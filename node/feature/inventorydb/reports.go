@@ -126,6 +126,15 @@ func (r *reports) forEachAfter(n int64, limit int, fn func(n int64, node fleet.N
 	}, n, int64(limit))
 }
 
+// newest returns the highest sequence number, or 0 if there is no report.
+func (r *reports) newest() (n int64, err error) {
+	err = r.db.run("SELECT coalesce(max(n), 0) FROM list", func(s *sqlite3.Stmt) error {
+		n = s.ColumnInt64(0)
+		return nil
+	})
+	return n, err
+}
+
 // each calls fn with each host's report.
 func (r *reports) each(ctx context.Context, fn func(*inventory.Signed) error) error {
 	return r.db.run("SELECT raw FROM list ORDER BY node", func(s *sqlite3.Stmt) error {

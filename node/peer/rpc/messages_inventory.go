@@ -51,6 +51,9 @@ type InventoriesRequest struct {
 	// before this one (in days since 1970).
 	Before int64 `msgpack:"h,omitempty"`
 	Offset int64 `msgpack:"o,omitempty"`
+
+	// Newest requests only the sequence number of the newest report. It requires feature level 8.
+	Newest bool `msgpack:"n,omitempty"`
 }
 
 // Validate checks the sizes.

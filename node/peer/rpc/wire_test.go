@@ -45,7 +45,7 @@ func samples() []any {
 		&HeartbeatRequest{Nonce: [16]byte{1}, Version: "1.2.3", TrustVersion: 4, ViewIndex: 99, Boot: "b1",
 			Warnings: []string{"disk 95 % full"}, TrustEpoch: 2, Quorum: true, Program: sum, Keys: 3, Inventory: &sum},
 		&InventoryRequest{Collect: true, Contents: []fleet.Digest{sum}},
-		&InventoriesRequest{Boot: "b1", After: 7, Contents: []fleet.Digest{sum}, Before: 20_000, Offset: 9},
+		&InventoriesRequest{Boot: "b1", After: 7, Contents: []fleet.Digest{sum}, Before: 20_000, Offset: 9, Newest: true},
 		&InventoriesResponse{Boot: "b1", Last: 8, Lists: [][]byte{[]byte("list")}, Contents: [][]byte{[]byte("packed")}, Copy: 19_999, Size: 10, Piece: []byte("x")},
 		&InventoryResponse{Signed: []byte("list"), Contents: [][]byte{[]byte("packed")}},
 		&HeartbeatResponse{Nonce: [16]byte{1}, Time: 1790000000000000000, Trust: []byte("{}"), ViewIndex: 100,
