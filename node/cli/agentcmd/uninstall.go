@@ -2,6 +2,8 @@ package agentcmd
 
 import (
 	"fmt"
+	"os"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -169,6 +171,10 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 		fmt.Fprintf(env.Err, "keeps    your operator credentials in %s, which stay valid\n", env.CredentialDir())
 	}
 
+	if removesOnlyProgram(r) { // several remedies continue with "fleet join"
+		env.Notes([]string{"this removes the only fleet program here; to join again, use fleet enroll from your machine, " +
+			"or first run: cp " + service.ProgramPath + " /usr/local/bin"})
+	}
 	env.WarningLines(r.Warnings)
 	if r.Status.Installed && service.HasConsole() {
 		env.WarningLines([]fleet.Warning{{
@@ -180,4 +186,14 @@ func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
 			env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
+}
+
+// removesOnlyProgram reports whether this process runs the binary that is removed, and no usual copy remains.
+func removesOnlyProgram(r *setup.Removal) bool {
+	exists := func(path string) bool {
+		_, err := os.Lstat(path)
+		return err == nil
+	}
+	running, err := os.Executable()
+	return err == nil && running == service.ProgramPath && slices.Contains(r.Paths, running) && !slices.ContainsFunc(service.LocalBinaries, exists)
 }
