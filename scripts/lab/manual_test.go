@@ -20,8 +20,8 @@ import (
 // Only the last may leave the fleet with other hosts or voters than it found.
 var manualLast = []string{"patching", "upgrades", "hosts-and-voters", "recovery", "root-key", "incidents"}
 
-// manualApart are the pages that have a fleet of their own, in TestWebServer, TestRollingReleases and TestRestoreGuide.
-var manualApart = []string{"web-server", "rolling-releases", "restore"}
+// manualApart are the pages that have a fleet of their own, each in a test with a similar name.
+var manualApart = []string{"web-server", "rolling-releases", "restore", "new-fleet"}
 
 //go:embed testdata/terminal.py
 var terminalScript string

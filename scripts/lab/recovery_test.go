@@ -343,17 +343,3 @@ func TestRecoveryLostKey(t *testing.T) {
 	d.service("stop", 1, 2, 3, 4)
 	d.on(4, 0, restore+" --root-key /media/2.key --yes && fleet agent --service && fleet param get /app/password").Has("hush")
 }
-
-// TestRecoveryNewFleet moves all hosts to another fleet.
-func TestRecoveryNewFleet(t *testing.T) {
-	t.Parallel()
-	d := newDisaster(t, 4, false)
-	d.on(0, 0, "cd /root; fleet param put /app/url x && fleet export saved")
-	d.on(0, 0, "cd /root; fleet init --name acme2 --root-key /media/acme2.key && fleet context use acme2 && fleet activation create --limit 100 --token-file token2")
-	d.share(0, "/root/token2")
-	for n := 1; n <= 4; n++ {
-		d.on(n, 0, "fleet uninstall --purge --force --yes && fleet join --token-file /root/token2")
-	}
-	d.on(0, 0, "fleet apply /root/saved && fleet param get /app/url")
-	d.reaches(0, "host[1-4]")
-}

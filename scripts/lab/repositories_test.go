@@ -76,7 +76,10 @@ func TestRepositories(t *testing.T) {
 	t.Log(h.Run("sh", "-ec", blocks[0][1]).OK().Stdout)
 	h.Sh("dpkg -s fleet").Has("Version: " + version + "\n").Has("Maintainer: Ops Team <ops@example.org>").Has("Homepage: https://example.org/fleet")
 	h.Sh("dpkg -L fleet").Has("/usr/share/doc/fleet/THIRD-PARTY-LICENSES")
-	t.Log(h.Fleet("version").Has(`^fleet ` + version + ` \(.*\) commit [0-9a-f]{8}`).Stdout)
+	h.Fleet("version").Has(`^fleet ` + version + ` \(.*\) commit [0-9a-f]{8}`)
+	for _, step := range pageSteps(t, "../../docs/start/package-repository.md") {
+		step.check(t, h.Sh(step.command).OK().Stdout)
+	}
 	h.Fleet("init", "--name", "acme", "--root-key", lab.RootKey).OK()
 	t.Log(h.Fleet("run", "--all", "--", "hostname").OK().Has("host1").Stdout)
 
