@@ -104,7 +104,7 @@ func TestTerminalShowsTheAgeOfInventory(t *testing.T) {
 		{true, 0, `^$`},
 		{false, 90 * time.Second, `^$`},
 	} {
-		w.ErrTTY = c.terminal
+		w.OutTTY, w.ErrTTY = c.terminal, true
 		w.Now = func() time.Time { return collected.Add(c.age) }
 
 		w.check(t, cmdenv.ExitDone, ``, c.stderr, "query", sql)

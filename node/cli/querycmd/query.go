@@ -124,7 +124,7 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 // noteAge tells a person that a result does not describe this very minute. Cron would mail such a note.
 func noteAge(env *cmdenv.Env, c *cli.Context, oldest fleet.Instant) {
 	isOld := oldest != 0 && env.Now().Sub(time.Unix(0, oldest.Nanos())) >= time.Minute
-	if isOld && env.ErrTTY && !cmdenv.Opt.At.IsSet(c) {
+	if isOld && env.OutTTY && env.ErrTTY && !cmdenv.Opt.At.IsSet(c) {
 		env.Notes([]string{"the oldest data in this result was collected " + display.Ago(env.Now(), oldest)})
 	}
 }
