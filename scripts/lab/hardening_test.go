@@ -60,7 +60,7 @@ content=ssg-debian12-ds.xml profile=cis_level1_server`).OK()
 	l.Wait("the scan to start", time.Minute, func() bool { return web1.Sh("pgrep -x oscap").Code == 0 })
 	web1.Kill()
 	web1.StartAgent()
-	p.waitOutput("fleet hardening ls --node web1", "NON_COMPLIANT .*the last scan was interrupted")
+	p.until(p.desk, "fleet hardening ls --node web1", "NON_COMPLIANT .*the last scan was interrupted")
 	p.fleet(2, "hardening ls --node web1 --strict")
 }
 
