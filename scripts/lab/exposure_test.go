@@ -22,8 +22,8 @@ func TestVulnerabilities(t *testing.T) {
 	web1.Sh("echo lxc >/run/systemd/container").OK() // its kernel is the machine's, which may have no package
 	web1.Sh("apt-get -q install -y lab-library=1.0").OK()
 	l.Host("web3").Sh("sh /root/patches.sh library 1.1 && cd /srv/repo/security && gpg --yes --clearsign -o InRelease Release").OK()
-	p.desk.WriteFile("/root/osv.json", osvRecord("CVE-2099-0001", "lab-secure", "1.1")+osvRecord("CVE-2099-0002", "lab-library", "1.1")+
-		osvRecord("CVE-2099-0003", "lab-plain", "")+osvRecord("CVE-2099-0004", "lab-plain", "9"))
+	p.desk.WriteFile("/root/osv.json", osvRecord("CVE-2099-0001", "varnish", "7.1.1-2")+osvRecord("CVE-2099-0002", "lab-library", "1.1")+
+		osvRecord("CVE-2099-0003", "logwatch", "")+osvRecord("CVE-2099-0004", "logwatch", "9"))
 	p.desk.WriteFile("/root/kev.json", fmt.Sprintf(`{"dateReleased": %q, "vulnerabilities": [{"cveID": "CVE-2099-0002"}]}`, time.Now().Format(time.RFC3339)))
 	l.Host("ctl3").Sh("systemctl stop fleet").OK()
 	p.fleet(0, "cve import /root/osv.json /root/kev.json").Has("ctl3")
@@ -31,11 +31,11 @@ func TestVulnerabilities(t *testing.T) {
 	p.waitOutput("fleet event ls", "web1 has known exploited vulnerabilities: CVE-2099-0002")
 
 	const install = "patch install web1 --watch 1s --reboot never --yes --only "
-	p.fleet(2, install+"CVE-2099-0003").Has("lab-plain has no fix for CVE-2099-0003 yet")
+	p.fleet(2, install+"CVE-2099-0003").Has("logwatch has no fix for CVE-2099-0003 yet")
 	p.fleet(2, install+"CVE-2099-0004").Has("no source offers the fixed version")
 	p.fleet(2, install+"CVE-2099-0009").Has("does not list it")
-	p.desk.Fleet(strings.Fields(install + "CVE-2099-0001,CVE-2099-0002")...).Has("lab-library").Has("lab-secure")
-	web1.Sh("cat /usr/share/lab-plain/version").OK().Has(`^1\.0`)
+	p.desk.Fleet(strings.Fields(install + "CVE-2099-0001,CVE-2099-0002")...).Has("lab-library").Has("varnish")
+	web1.Sh("cat /usr/share/logwatch/version").OK().Has(`^7\.7-1`)
 	p.waitOutput("fleet cve show CVE-2099-0002", "1 still running")
 	p.fleet(0, "cve show CVE-2099-0001").Has("5 affected .*, 1 not affected, 0 unknown")
 	p.fleet(0, "patch report -o csv").Has(`1 known exploited \(CVE-2099-0002\), .*1 still running`)
@@ -50,5 +50,5 @@ func TestVulnerabilities(t *testing.T) {
 	p.waitOutput("fleet event ls", "web1 complies with rule fleet:exploited")
 
 	l.Host("ctl2").Sh("systemctl stop fleet").OK() // ctl3 missed the import, and must now agree with ctl1
-	p.waitOutput("fleet patch plan web2 --only CVE-2099-0001", "lab-secure")
+	p.waitOutput("fleet patch plan web2 --only CVE-2099-0001", "varnish")
 }
