@@ -178,7 +178,7 @@ func TestRemoval(t *testing.T) {
 		r := ctl.Fleet("node", "rm", h.Name(), "--yes").OK()
 
 		awaitShell(l, h, "! "+sleeps)
-		r.Has("fleet uninstall --purge")
+		r.Has("fleet unenroll HOST")
 	})
 
 	runCase(t, l, "uninstall", func() {
@@ -195,7 +195,8 @@ func TestRemoval(t *testing.T) {
 		h := l.Host("purged")
 		h.Fleet("agent", "--service").OK()
 
-		ctl.Fleet("run", h.Name(), "--detach", "--", "fleet uninstall --purge --yes >/root/out 2>&1; echo $? >/root/code").OK()
+		ctl.Fleet("run", h.Name(), "--detach", "--", "fleet uninstall --purge --yes >/root/out 2>&1; echo $? >/root/code").OK().
+			Has("never reports a result")
 
 		awaitShell(l, h, "grep -x 0 /root/code && test ! -e /var/lib/fleet/keys")
 	})

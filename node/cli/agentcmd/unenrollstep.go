@@ -10,9 +10,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cluster/enrollment"
 	"fleet/node/feature/personalaccounts"
-	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/protocol/bootstrap"
@@ -129,14 +127,4 @@ func unenrollHost(ctx context.Context, env *cmdenv.Env) (*bootstrap.Removal, err
 		plan.Keeps = append(plan.Keeps, filepath.Join(r.Data, name)+", which is on another mount")
 	}
 	return plan, nil
-}
-
-// refuseWithinCommand stops an uninstallation that a fleet command has started. It would kill that
-// command, and so itself, and no agent would remain to report the result.
-func refuseWithinCommand(env *cmdenv.Env, host *enrollment.Fleet) error {
-	if host == nil || env.Getenv("FLEET_COMMAND_ID") == "" || env.Getenv("FLEET_NODE_ID") != string(host.Node) {
-		return nil
-	}
-	return fleet.Errorf(fleet.Conflict, "a fleet command cannot uninstall the agent that runs it").
-		WithHint("remove it over ssh with: fleet unenroll %s", host.NodeName)
 }

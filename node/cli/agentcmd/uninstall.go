@@ -70,9 +70,6 @@ func uninstall(env *cmdenv.Env, c *cli.Context) error {
 		fmt.Fprintln(env.Err, "nothing to remove")
 		return nil
 	}
-	if err := refuseWithinCommand(env, r.Host); err != nil {
-		return err
-	}
 	if err := r.Check(c.Context, opt.Force.Get(c)); err != nil {
 		return err
 	}

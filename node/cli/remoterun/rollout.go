@@ -75,6 +75,9 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 	if command.RebootKind() == run.ScriptedReboot && !cmdenv.Opt.Quiet.Get(c) {
 		env.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
 	}
+	if command.Uninstalls() && !cmdenv.Opt.Quiet.Get(c) {
+		env.Notes([]string{`a host that uninstalls fleet never reports a result; use "fleet unenroll", or --detach and then "fleet node rm"`})
+	}
 
 	plan, err := planCanaries(c, api, command)
 	if err != nil {
