@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"os/signal"
 	"regexp"
 	"slices"
 	"strconv"
@@ -84,6 +85,12 @@ func TestYearProcess(t *testing.T) {
 	if !isChild {
 		t.Skip("only TestYear runs this")
 	}
+
+	// Under nohup, starting a process calls signal.Notify. The first such call must be outside the bubble.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGUSR1)
+	signal.Stop(signals)
+
 	synctest.Test(t, func(t *testing.T) { runYear(t, parseSteps(text)) })
 }
 
