@@ -4,6 +4,7 @@ package lab_test
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -83,7 +84,10 @@ func TestReadme(t *testing.T) {
 	// The README ends with a scan, and says that it lists the missing patches.
 	scan := &steps[len(steps)-1]
 	scan.output = append(scan.output, "varnish.all ... Missing 3 host[1-3]")
-	followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
+	hosts, laptop := followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
+
+	// This may reach another voter than the scan did.
+	laptop.Fleet("patch", "status").OK().Has(fmt.Sprintf(`varnish.all .* Missing +%d `, len(hosts)))
 }
 
 // followDemo starts the demo, and types the other steps in a second shell while it runs.
@@ -140,7 +144,7 @@ func TestTutorial(t *testing.T) {
 	t.Parallel()
 	lab.Require(t, "tmux", "ssh", "/usr/sbin/sshd", "dpkg-deb", "apt-ftparchive", "/usr/bin/python3")
 
-	hosts := followInstallation(t, lab.Build(t, false), pageSteps(t, "../../docs/start/first-hour.md"))
+	hosts, _ := followInstallation(t, lab.Build(t, false), pageSteps(t, "../../docs/start/first-hour.md"))
 
 	for _, h := range hosts {
 		h.Sh("dpkg-query -W varnish").OK().Has(`\s7\.1\.1-2\n`)
@@ -148,11 +152,11 @@ func TestTutorial(t *testing.T) {
 }
 
 // followInstallation types the steps on a laptop that has the binary, beside three hosts that do not.
-func followInstallation(t *testing.T, binary string, steps []readmeStep) []*lab.Host {
+func followInstallation(t *testing.T, binary string, steps []readmeStep) (hosts []*lab.Host, laptop *lab.Host) {
 	names := []string{"host1", "host2", "host3", "laptop"}
 	l := lab.New(t, lab.Options{Hosts: len(names), Names: names, Systemd: true, Disk: 256 << 20, Binary: binary})
-	hosts := l.Hosts()[:3]
-	laptop := l.Host("laptop")
+	hosts = l.Hosts()[:3]
+	laptop = l.Host("laptop")
 
 	// What a user's hosts already have: ssh, and a mirror with a security update.
 	mirror := hosts[0]
@@ -195,5 +199,5 @@ func followInstallation(t *testing.T, binary string, steps []readmeStep) []*lab.
 		}
 		s.check(t, screen)
 	}
-	return hosts
+	return hosts, laptop
 }
