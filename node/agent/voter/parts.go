@@ -33,6 +33,7 @@ func (v *Voter) quorumParts() []part.Named {
 	}
 
 	v.puller = inventory.NewPuller(v, index)
+	v.inventoryDB.AwaitFetches = v.puller.AwaitAnnounced
 	v.assigner = statemanager.NewAssigner(v)
 	v.Responder = v.newResponder()
 	scheduler, triggers := v.newScheduler()

@@ -10,10 +10,13 @@ package inventory
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
@@ -40,8 +43,10 @@ type Quorum interface {
 	Log(component string) *slog.Logger
 }
 
-// pullers is the number of concurrent fetches.
-const pullers = 8
+const (
+	pullers   = 8                     // concurrent fetches
+	fetchPoll = 10 * time.Millisecond // how often AwaitAnnounced checks
+)
 
 // Puller runs on quorum members, and fetches a host's inventory when its heartbeat announces a
 // new report.
@@ -82,6 +87,29 @@ func (p *Puller) ObserveDigest(node fleet.NodeID, digest *fleet.Digest) bool {
 	default: // all workers are already signaled
 	}
 	return true
+}
+
+// AwaitAnnounced returns once the hosts that have announced a report by now have been fetched from,
+// successfully or not, or ctx is done.
+func (p *Puller) AwaitAnnounced(ctx context.Context) {
+	p.mu.Lock()
+	hosts := slices.AppendSeq(slices.Collect(maps.Keys(p.wanted)), maps.Keys(p.inFlight))
+	p.mu.Unlock()
+
+	for _, node := range hosts {
+		for p.isPending(node) {
+			if !sleep.For(ctx, fetchPoll) {
+				return
+			}
+		}
+	}
+}
+
+// isPending reports whether a fetch from a host is scheduled or in progress.
+func (p *Puller) isPending(node fleet.NodeID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.wanted[node] || p.inFlight[node]
 }
 
 // Run fetches until ctx ends.

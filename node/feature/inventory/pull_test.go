@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -35,9 +37,18 @@ func (f *forgetful) Take(_ context.Context, list *Signed, contents map[fleet.Dig
 	return nil
 }
 
-// pullFrom pulls the inventory of a host. For each request, respond returns the one content that
-// the host's report lists, and the contents that it sends.
-func pullFrom(t *testing.T, respond func(*rpc.InventoryRequest) (listed []byte, sent [][]byte)) (*forgetful, error) {
+// responder returns the one content that a host's report lists, and the contents that it sends for a request.
+type responder func(*rpc.InventoryRequest) (listed []byte, sent [][]byte)
+
+// pullFrom pulls the inventory of a host.
+func pullFrom(t *testing.T, respond responder) (*forgetful, error) {
+	voter := voterWithHost(t, respond)
+	_, err := NewPuller(voter, voter).Pull(t.Context(), voter.ID(), false)
+	return voter, err
+}
+
+// voterWithHost returns a voter that can reach one host, whose ID is voter.ID().
+func voterWithHost(t *testing.T, respond responder) *forgetful {
 	key, err := identity.GenerateKey()
 	testcheck.NoError(t, err)
 	h := &fakeHost{key: key}
@@ -56,9 +67,26 @@ func pullFrom(t *testing.T, respond func(*rpc.InventoryRequest) (listed []byte, 
 	tx := voter.store.Write()
 	tx.PutNode(&fleet.Node{ID: h.ID(), Name: "web1", Key: key.Public()})
 	tx.Commit()
+	return voter
+}
 
-	_, err = NewPuller(voter, voter).Pull(t.Context(), h.ID(), false)
-	return voter, err
+func TestAwaitAnnouncedWaitsForTheFetch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		content := []byte("new scan")
+		voter := voterWithHost(t, func(*rpc.InventoryRequest) ([]byte, [][]byte) {
+			time.Sleep(time.Second)
+			return content, [][]byte{content}
+		})
+		puller := NewPuller(voter, voter)
+		go func() { testcheck.NoError(t, puller.Run(t.Context())) }()
+
+		puller.ObserveDigest(voter.ID(), new(fleet.Sum(content)))
+		puller.AwaitAnnounced(t.Context())
+
+		if voter.takes == 0 {
+			t.Error("the report is not stored yet")
+		}
+	})
 }
 
 func TestPullFetchesContentThatWasJustDeleted(t *testing.T) {

@@ -2,7 +2,8 @@ package inventorydb
 
 // Each command of a client connects to any voter. After "fleet patch scan" has seen its results on one
 // voter, "fleet patch status" must not get older ones from another. So before a follower answers a query,
-// it waits briefly until it has copied the reports that the leader has by then.
+// it waits briefly until it has copied the reports that the leader has by then. The leader can itself be
+// behind the voter that the scan asked, so it first finishes the fetches that hosts have announced.
 
 import (
 	"context"
@@ -15,7 +16,7 @@ import (
 )
 
 const (
-	catchUpTime = 2 * time.Second // after this, the follower answers with what it has
+	catchUpTime = 2 * time.Second // after this, a voter answers with what it has
 	catchUpPoll = 10 * time.Millisecond
 
 	// catchUpRest is how long queries do not wait after a wait was in vain. One command can make dozens of them.
@@ -50,10 +51,11 @@ func (c *copier) reached(want copyPosition) bool {
 	return want.last == 0 || (have != nil && have.boot == want.boot && have.last >= want.last)
 }
 
-// awaitLeadersReports waits until a follower has the leader's reports. A query works without that, as it does without a leader.
+// awaitLeadersReports waits until this voter has the reports that were announced to the leader. A query
+// works without that, as it does without a leader.
 func (d *DB) awaitLeadersReports(ctx context.Context) {
 	leader := d.host.Leader()
-	if leader == "" || leader == d.host.ID() || d.host.Store().Features() < entry.Level8 {
+	if leader == "" || d.host.Store().Features() < entry.Level8 {
 		return
 	}
 	if gaveUp := d.copier.gaveUp.Load(); gaveUp != nil && time.Since(*gaveUp) < catchUpRest {
@@ -63,8 +65,9 @@ func (d *DB) awaitLeadersReports(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, catchUpTime)
 	defer cancel()
 
-	newest, err := d.callLeader(limited, leader, &rpc.InventoriesRequest{Newest: true})
-	if err == nil {
+	if leader == d.host.ID() {
+		d.AwaitFetches(limited)
+	} else if newest, err := d.callLeader(limited, leader, &rpc.InventoriesRequest{Newest: true}); err == nil {
 		d.copier.await(limited, copyPosition{boot: newest.Boot, last: newest.Last})
 	}
 	if limited.Err() != nil && ctx.Err() == nil {

@@ -49,6 +49,9 @@ type Host interface {
 // DB is the inventory store of a quorum member. It is safe for concurrent use. The files
 // are opened on first use.
 type DB struct {
+	// AwaitFetches waits for the reports that this voter is fetching from hosts. Set it before the DB is used.
+	AwaitFetches func(context.Context)
+
 	host Host
 	dir  string
 
@@ -76,6 +79,8 @@ const openPause = time.Minute
 // New returns the inventory store for h.
 func New(h Host) *DB {
 	return &DB{
+		AwaitFetches: func(context.Context) {},
+
 		host:       h,
 		boot:       rand.Text(),
 		queryTime:  queryTime,

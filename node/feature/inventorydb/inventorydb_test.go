@@ -33,6 +33,7 @@ type quorumHost struct {
 	keys  map[string]identity.PrivateKey
 	off   map[string]bool
 
+	id     fleet.NodeID
 	leader fleet.NodeID
 	rpc    *rpc.Client
 	budget int64
@@ -48,7 +49,7 @@ func newQuorumHost(t testing.TB) *quorumHost {
 func (h *quorumHost) File(name string) string { return filepath.Join(h.dir, name) }
 func (h *quorumHost) Log(string) *slog.Logger { return slog.New(slog.DiscardHandler) }
 func (h *quorumHost) Store() *state.Store     { return h.store }
-func (h *quorumHost) ID() fleet.NodeID        { return "" }
+func (h *quorumHost) ID() fleet.NodeID        { return h.id }
 func (h *quorumHost) Fleet() fleet.ID         { return testFleet }
 func (h *quorumHost) Leader() fleet.NodeID    { return h.leader }
 func (h *quorumHost) QuorumRPC() *rpc.Client  { return h.rpc }
