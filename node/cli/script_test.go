@@ -165,6 +165,8 @@ func runScripts(t *testing.T, files []string) {
 			switch name := filepath.Base(e.WorkDir); {
 			case name == "script-sso-real-name": // its logins add a column to the list of leases
 				env, err = startScriptFleet(t, 1, false)
+			case name == "script-session-recording-ls": // it expects no policy, and other scripts add one
+				env, err = startScriptFleet(t, 1, false)
 			case strings.HasPrefix(name, "script-sso-") || name == "script-login-sso":
 				env, err = signOnEnv()
 			case strings.HasPrefix(name, "script-bundle-") || strings.HasPrefix(name, "script-snapshot-"):
