@@ -118,6 +118,17 @@ func (t gatedTransport) RequestPreVote(id raft.ServerID, target raft.ServerAddre
 // does not count it.
 var errRolledBack = errors.New("the store of this voter is older than what it acknowledged")
 
+// errFormerAddress replaces the response of a member whose key was recorded while the request was on its way.
+// Raft then repeats the request. With the response, it would read the member's record without a lock,
+// and race with the leader's update of that record (compare hashicorp/raft#681).
+var errFormerAddress = errors.New("the member's key was recorded during the request")
+
+// isFormerAddress reports whether a member of the configuration now has another address.
+func (t gatedTransport) isFormerAddress(id raft.ServerID, target raft.ServerAddress) bool {
+	servers := t.q.raft.GetConfiguration().Configuration().Servers
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Address != target })
+}
+
 // AppendEntries sends entries and heartbeats.
 func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
@@ -143,6 +154,9 @@ func (t gatedTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 		t.q.signalCommit()
 	}
 	if !lostEntries {
+		if t.isFormerAddress(id, target) {
+			return errFormerAddress
+		}
 		return nil
 	}
 

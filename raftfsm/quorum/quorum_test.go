@@ -532,6 +532,35 @@ func TestLead(t *testing.T) {
 	})
 }
 
+func TestResponseFromAFormerAddressIsDropped(t *testing.T) {
+	simulate(t, "a non-voter gets a key", func(t *testing.T) {
+		c := newCluster(t, 1)
+		l := c.leader()
+		m := c.add()
+		m.start()
+		before, after := Server{ID: m.id}, Server{ID: m.id, Key: fleet.PublicKey{1}}
+		for _, s := range []Server{before, after} {
+			testcheck.NoError(t, l.q.AddNonvoter(t.Context(), s.ID, s.Key))
+			testcheck.NoError(t, l.q.CaughtUp(t.Context(), s.ID))
+		}
+
+		transport := gatedTransport{q: l.q}
+		transport.provingTransport = provingTransport{NetworkTransport: l.q.trans, doubt: &l.q.doubt, lease: DefaultTiming.Lease}
+		term := l.q.raft.CurrentTerm()
+		req := &raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(l.id), Addr: []byte(l.id)},
+			Term:      term, PrevLogTerm: term, PrevLogEntry: l.q.raft.LastIndex(),
+		}
+
+		for to, want := range map[Server]error{before: errFormerAddress, after: nil} {
+			got := transport.AppendEntries(raft.ServerID(m.id), to.address(), req, new(raft.AppendEntriesResponse))
+			if !errors.Is(got, want) {
+				t.Errorf("to %q: got %v, want %v", to.address(), got, want)
+			}
+		}
+	})
+}
+
 // A host joins as a non-voter, catches up and is promoted. Only the leader changes membership or hands over.
 func TestMembers(t *testing.T) {
 	simulate(t, "from one voter to three", func(t *testing.T) {
