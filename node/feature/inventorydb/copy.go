@@ -55,9 +55,7 @@ func (d *DB) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.In
 
 // addNewest sets resp.Last to the number of the newest report, once those that were announced are stored.
 func (d *DB) addNewest(ctx context.Context, resp *rpc.InventoriesResponse) error {
-	limited, cancel := context.WithTimeout(ctx, catchUpTime)
-	defer cancel()
-	d.AwaitFetches(limited)
+	d.awaitOwnFetches(ctx)
 
 	if !d.exists() {
 		return nil

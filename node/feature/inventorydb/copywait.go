@@ -16,18 +16,41 @@ import (
 )
 
 const (
-	catchUpTime = 2 * time.Second // after this, a voter answers with what it has
+	catchUpTime = 2 * time.Second // after this, a follower answers with what it has
 	catchUpPoll = 10 * time.Millisecond
+
+	// fetchTime is the leader's limit. It is shorter, so that a slow host leaves a follower time to copy the other reports.
+	fetchTime = catchUpTime / 2
 
 	// catchUpRest is how long queries do not wait after a wait was in vain. One command can make dozens of them.
 	catchUpRest = 30 * time.Second
 )
 
+// limitedWait is a wait that queries skip for catchUpRest after it has timed out.
+type limitedWait struct {
+	timedOut atomic.Pointer[time.Time]
+}
+
+// run calls wait with a context that ends after limit.
+func (w *limitedWait) run(ctx context.Context, limit time.Duration, wait func(context.Context)) {
+	if last := w.timedOut.Load(); last != nil && time.Since(*last) < catchUpRest {
+		return
+	}
+
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	wait(limited)
+
+	if limited.Err() != nil && ctx.Err() == nil {
+		w.timedOut.Store(new(time.Now()))
+	}
+}
+
 // copier is what queries share with the goroutine that copies reports from the leader.
 type copier struct {
 	position atomic.Pointer[copyPosition] // nil before the first copy
 	wake     chan struct{}                // ends a pause
-	gaveUp   atomic.Pointer[time.Time]    // when a query last waited in vain
+	wait     limitedWait
 }
 
 // copyPosition is the number of a report in the sequence of one process of the leader.
@@ -58,21 +81,22 @@ func (d *DB) awaitLeadersReports(ctx context.Context) {
 	if leader == "" || d.host.Store().Features() < entry.Level8 {
 		return
 	}
-	if gaveUp := d.copier.gaveUp.Load(); gaveUp != nil && time.Since(*gaveUp) < catchUpRest {
+	if leader == d.host.ID() {
+		d.awaitOwnFetches(ctx)
 		return
 	}
 
-	limited, cancel := context.WithTimeout(ctx, catchUpTime)
-	defer cancel()
+	d.copier.wait.run(ctx, catchUpTime, func(ctx context.Context) {
+		newest, err := d.callLeader(ctx, leader, &rpc.InventoriesRequest{Newest: true})
+		if err == nil {
+			d.copier.await(ctx, copyPosition{boot: newest.Boot, last: newest.Last})
+		}
+	})
+}
 
-	if leader == d.host.ID() {
-		d.AwaitFetches(limited)
-	} else if newest, err := d.callLeader(limited, leader, &rpc.InventoriesRequest{Newest: true}); err == nil {
-		d.copier.await(limited, copyPosition{boot: newest.Boot, last: newest.Last})
-	}
-	if limited.Err() != nil && ctx.Err() == nil {
-		d.copier.gaveUp.Store(new(time.Now()))
-	}
+// awaitOwnFetches waits for the reports that hosts have announced to this voter.
+func (d *DB) awaitOwnFetches(ctx context.Context) {
+	d.fetchWait.run(ctx, fetchTime, d.AwaitFetches)
 }
 
 // await returns once a position is reached, or ctx is done.

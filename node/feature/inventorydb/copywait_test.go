@@ -70,6 +70,23 @@ func TestQuerySeesTheReportThatTheLeaderIsFetching(t *testing.T) {
 	}
 }
 
+func TestSlowHostDoesNotHideTheOtherReports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leader, follower, leaderDB, followerDB := startFollower(t)
+		copyHost(leader, follower)
+		leaderDB.AwaitFetches = func(ctx context.Context) { <-ctx.Done() }
+
+		began := time.Now()
+		follower.want(t, followerDB, versions, "", "web1 1")
+		leader.packages(t, leaderDB, "web1", "bash=2")
+		follower.want(t, followerDB, versions, "", "web1 2")
+
+		if took := time.Since(began); took >= 2*fetchTime {
+			t.Errorf("two queries took %v, want only the first to wait for the slow host", took)
+		}
+	})
+}
+
 func TestFollowerThatCannotCatchUpDelaysOneQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, follower, _, db := startFollower(t)

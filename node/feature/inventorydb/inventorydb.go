@@ -62,6 +62,7 @@ type DB struct {
 	querySlots *quota.Queue[any] // by Question.Caller
 	oldScans   atomic.Pointer[fleet.Warning]
 	copier     copier
+	fetchWait  limitedWait
 
 	mu        sync.Mutex // guards what follows
 	ended     bool
