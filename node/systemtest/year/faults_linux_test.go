@@ -302,6 +302,14 @@ func (y *year) rebuild(on string, begin func() error) error {
 
 func (y *year) addTwoVoters(first string) error {
 	others := slices.DeleteFunc(slices.Clone(yearHosts), func(name string) bool { return name == first })[:2]
+
+	// Agents start only while time passes in y.pass. A request would wait in vain for a host that is rebooting.
+	for _, name := range others {
+		if y.Nodes[name] == nil {
+			return errors.Join(fmt.Errorf("the agent of %s is not running", name), y.machine(name).startErr)
+		}
+	}
+
 	return y.withRootKey(func(ctx context.Context, r *voters.Change) error {
 		plan, err := r.PlanAdd(ctx, others)
 		if plan != nil {
