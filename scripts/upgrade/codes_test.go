@@ -9,12 +9,14 @@ import (
 
 // oldHostIsNamed sends a command that h4 is too old for. The leader must end it there without asking h4.
 func (w *world) oldHostIsNamed() {
+	const want = "the host needs an upgrade for values that contain shell syntax"
+	w.awaitLeaderKnowsOldHost(want)
+
 	before, err := os.ReadFile(w.hosts[3].log())
 	check(w.t, err)
 
 	out, err := w.fleet("this", "run", "h[3-4]", "-o", "json", "--document", "quoted", "Path="+w.path("named"), "Note=a;true")
 
-	const want = "the host needs an upgrade for values that contain shell syntax"
 	if err == nil || strings.Count(string(out), want) != 1 || !strings.Contains(string(out), `"HostTooOld"`) {
 		w.t.Errorf("got %v and this output, want HostTooOld and %q for h4 alone:\n%s", err, want, out)
 	}
@@ -23,6 +25,19 @@ func (w *world) oldHostIsNamed() {
 	if logged := string(after[len(before):]); strings.Contains(logged, "command refused") {
 		w.t.Errorf("h4 was sent the command:\n%s", logged)
 	}
+}
+
+// awaitLeaderKnowsOldHost waits until the leader gives its own reason for not running a command on h4. It does
+// so only after a heartbeat on h4's current connection, which a restart of the voters replaces.
+// Until then, h4 must refuse the command itself.
+func (w *world) awaitLeaderKnowsOldHost(reason string) {
+	w.await("a heartbeat of h4 to reach the leader", func() bool {
+		out, err := w.fleet("this", "run", "h4", "-o", "json", "--document", "quoted", "Path="+w.path("probe"), "Note=a;true")
+		if err == nil || !strings.Contains(string(out), `"HostTooOld"`) {
+			w.t.Fatalf("got %v and this output, want HostTooOld:\n%s", err, out)
+		}
+		return strings.Contains(string(out), reason)
+	})
 }
 
 // oldAndNewHostsSkipAlike checks that both clients report a skipped document, whether or not its host signs codes.
