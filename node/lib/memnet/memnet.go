@@ -10,8 +10,8 @@
 //     across a cut, or when the receiver's queue is full.
 //   - A stream never loses bytes. A cut delays them until it heals, as TCP
 //     retransmission does, and blocks dials. Neither side gets an error.
-//   - Every queue is bounded: 256 KiB in flight per direction of a stream, 128
-//     connections per listener, 4096 packets per socket.
+//   - Every queue is bounded: by default 256 KiB in flight per direction of a
+//     stream, 128 connections per listener, 4096 packets per socket.
 //
 // One lock guards the whole network, so that a cut takes effect atomically. Tests do not need
 // the speed of finer locks.
@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	window      = 256 << 10       // bytes in flight per direction of a stream
+	window      = 256 << 10       // bytes in flight per direction of a stream, unless SetWindow is called
 	backlog     = 128             // connections that wait to be accepted
 	packetQueue = 4096            // packets that wait to be read
 	maxPacket   = 65507           // largest UDP payload over IPv4
@@ -44,6 +44,7 @@ type Network struct {
 	conns    map[*conn]struct{}
 	cuts     map[path]time.Time // start time of each cut, per direction
 	latency  time.Duration
+	window   int
 	distance map[netip.Addr]time.Duration
 	loss     float64
 	stats    Stats
@@ -69,6 +70,7 @@ func New(seed uint64) *Network {
 		hosts:    make(map[netip.Addr]*Host),
 		conns:    make(map[*conn]struct{}),
 		cuts:     make(map[path]time.Time),
+		window:   window,
 		distance: make(map[netip.Addr]time.Duration),
 		changed:  make(chan struct{}),
 	}
@@ -99,6 +101,13 @@ func (n *Network) SetLatency(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = d
+}
+
+// SetWindow sets how many bytes may be in flight in each direction of a stream before a write waits.
+func (n *Network) SetWindow(bytes int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.window = bytes
 }
 
 // SetDistance adds a one-way delay between this host and all others.

@@ -131,7 +131,7 @@ func (c *conn) write(b []byte) (int, error) {
 			return written, syscall.EPIPE
 		}
 
-		if room := window - c.peer.inSize; room > 0 && len(b) > 0 {
+		if room := c.net.window - c.peer.inSize; room > 0 && len(b) > 0 {
 			k := min(room, len(b))
 			c.sendLocked(segment{data: append([]byte(nil), b[:k]...)})
 			b = b[k:]

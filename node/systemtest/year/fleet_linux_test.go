@@ -110,6 +110,11 @@ func newYear(t *testing.T, atPreviousLevel bool) *year {
 	}
 
 	y.Fleet = sim.NewWith(t, 3, 3, o)
+
+	// HTTP/2 holds a mutex while it writes, and virtual time stops while another request waits for that mutex.
+	// A write must therefore never wait for the network: this is more than HTTP/2 lets a peer have in flight.
+	y.Net.SetWindow(4 << 20)
+
 	y.model = &model{now: y.Now, facts: map[string][]fact{}}
 	y.keys[admin] = []identity.PrivateKey{y.Credential.Key}
 	return y
