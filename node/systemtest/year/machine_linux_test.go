@@ -270,9 +270,11 @@ func (m *simulatedMachine) checkMayStart(j *job, now time.Time) {
 		y.violated("permission", "%s ran %+v, whose owner may not use that host", m.name, *j)
 	}
 
+	// A run that a clone found on its disk was started by the original, where it is counted.
+	started := func(r *jobRun) bool { return r.boot != inherited && counts(r) }
 	if limit == 0 {
 		y.violated("permission", "%s ran %+v, which is paused, frozen, not due or not approved", m.name, *j)
-	} else if n := len(y.runsOn(m.host, counts)); n >= limit {
+	} else if n := len(y.runsOn(m.host, started)); n >= limit {
 		y.violated("twice", "%s has run %+v %d times, but may do so %d times", m.name, *j, n+1, limit)
 	}
 }
@@ -294,7 +296,7 @@ func (y *year) windowRunsAllowed(name string, since, now time.Time) int {
 func (y *year) runsOn(host string, match func(*jobRun) bool) (runs []*jobRun) {
 	for _, m := range y.machines {
 		for _, r := range m.runs {
-			if m.host == host && match(r) && (r.boot != inherited || r.succeeded) {
+			if m.host == host && match(r) {
 				runs = append(runs, r)
 			}
 		}
