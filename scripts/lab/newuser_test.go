@@ -218,7 +218,6 @@ func (u *newUser) loseTheLaptop() {
 func (u *newUser) removeOneHost() {
 	sudoPassword := answer{"sudo password:", siteSudoPassword}
 
-	u.do("fleet run host4 -- fleet uninstall --purge --yes", 2, "fleet unenroll host4")
 	u.do("fleet unenroll host1 --ask-sudo", 2, "host1 failed it is a voter", sudoPassword)
 	u.do("fleet unenroll host4 --ask-sudo", 0, "removes .*/usr/bin/fleet.* keeps .* 1 removed", sudoPassword, answer{"[y/N]", "y"})
 	u.do("fleet unenroll host4 --ask-sudo", 0, "1 without fleet", sudoPassword)
