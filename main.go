@@ -9,7 +9,7 @@ import (
 )
 
 // version is the current or upcoming release. The Makefile parses this line.
-var version = "0.6.0"
+var version = "0.7.0"
 
 // commit is set by the Makefile (-X main.commit=...).
 var commit string

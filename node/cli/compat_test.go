@@ -32,26 +32,7 @@ type correction struct {
 }
 
 // corrections apply to upgrade.Last. Empty the list when you pin a new release.
-var corrections = []correction{
-	{script: "hardening-rules", line: 3, text: `stdout '\ARULE,RESULT,SEVERITY,HOSTS,PROFILE,TITLE\n\z'`, reason: newRuleColumns},
-	{
-		script: "hardening-scan", line: 28, reason: newRuleColumns,
-		text: `stdout '\ARULE .*\nprivate +fail +high +1 +base +The file is private\ndoor +manual +medium +1 +base +The door is locked\n\z'`,
-	},
-	{script: "notify-put", line: 108, text: `exec fleet notify put np --owner np-robot`, exits: 4, reason: neverSends},
-	{script: "notify-put", line: 110, text: `stdout '^owner +np-robot$'`, reason: neverSends},
-	{script: "patch-report", line: 16, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
-	{script: "patch-report", line: 18, text: `stdout ',task patch: no hosts match,$'`, reason: newServicesColumn},
-	{script: "snapshot-incomplete", line: 17, text: `stdout 'the available fixes are installed; .* --canary 0 --max-errors 100%$'`, reason: gapIsNoError},
-	{script: "snapshot-incomplete", line: 23, text: `stdout '--canary 0 --max-errors 100%$'`, reason: gapIsNoError},
-}
-
-const (
-	neverSends        = "a notification was accepted although its owner may not connect to its sink"
-	newServicesColumn = "the CSV did not mention a service that is down; it has a trailing column for that"
-	newRuleColumns    = "the list did not say where or why a rule failed; it has trailing columns for that"
-	gapIsNoError      = "a gap in a snapshot stopped the rollout, and the advice was to turn off its safeguards"
-)
+var corrections []correction
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
 // check a remote program's output and not fleet's wording.

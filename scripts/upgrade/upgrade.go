@@ -12,7 +12,7 @@ import (
 )
 
 // Last is the newest release.
-const Last = "0.5.0"
+const Last = "0.6.0"
 
 // A pin describes a release.
 type pin struct {
@@ -27,6 +27,7 @@ var releases = map[string]pin{
 	"0.3.0": {commit: "4abf8fcaa40dc72edeac078cffbee5536bc357ba", reports: "4abf8fca", level: 5},
 	"0.4.0": {commit: "a510006bbed695c1a7d67ffe7b612c3641db23b4", reports: "0.4.0", level: 6},
 	"0.5.0": {commit: "524636aa170bc2f4aa5d5b1d2c68b64a36dead76", reports: "0.5.0", level: 7},
+	"0.6.0": {commit: "174bd420597c6a3f554f60a81ee04202141cfdbe", reports: "0.6.0", level: 8},
 }
 
 // Source unpacks the given paths of a release, or all of it, and returns the directory.
