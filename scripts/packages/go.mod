@@ -5,7 +5,7 @@ go 1.27.4
 
 require (
 	github.com/CycloneDX/cyclonedx-go v0.12.0
-	github.com/goreleaser/nfpm/v2 v2.49.1
+	github.com/goreleaser/nfpm/v2 v2.49.1 // v2.49.2 needs a commit of anchore/ar that cannot be downloaded
 )
 
 require (
