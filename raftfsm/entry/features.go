@@ -16,7 +16,11 @@ import (
 // Feature levels. A release that adds an entry kind or changes its meaning must add a level.
 const (
 	BaseLevel uint32 = 1 // before any Features entry
-	MaxLevel  uint32 = 8 // the highest level that this release supports
+	MaxLevel  uint32 = 9 // the highest level that this release supports
+
+	// MinLevel is the level of the previous release, and rises with each release. The state machine
+	// replays every level, but a fleet works only from this one, so no other code checks for less.
+	MinLevel = Level8
 
 	// Level4, of release 0.2.0, has definitions, secrets, session permissions and packed outputs.
 	Level4 uint32 = 4
@@ -34,8 +38,11 @@ const (
 	Level7 uint32 = 7
 
 	// Level8, of release 0.6.0, has reason codes, capabilities, giving up on offline hosts, resets of fleet time,
-	// and the protections that docs/reference/upgrade.md lists.
+	// and protected labels.
 	Level8 uint32 = 8
+
+	// Level9 is that of release 0.7.0. Its formats can change until that release.
+	Level9 uint32 = 9
 )
 
 // ErrNeedsLevel6 rejects a definition that voters below Level6 cannot read.
