@@ -3,9 +3,11 @@
 package upgrade
 
 import (
+	"go/version"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -98,10 +100,22 @@ func RemoveBinaries() {
 }
 
 // compile builds the source in dir into a binary that reports the given version.
-func compile(t testing.TB, dir, version, binary string, flags ...string) {
+func compile(t testing.TB, dir, reports, binary string, flags ...string) {
 	t.Helper()
-	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", binary}
-	run(t, dir, "go", append(args, flags...)...)
+	args := []string{toolchainFor(t, dir), "go", "build", "-trimpath", "-buildvcs=false", "-tags=urfave_cli_no_docs",
+		"-ldflags", "-s -w -X main.version=" + reports, "-o", binary}
+	run(t, dir, "env", append(args, flags...)...)
+}
+
+// toolchainFor returns the setting that selects the Go release of the go.mod in dir. The standard library's
+// behavior and error texts are part of what a released binary stores.
+func toolchainFor(t testing.TB, dir string) string {
+	t.Helper()
+	wanted := "go" + run(t, dir, "go", "list", "-m", "-f", "{{.GoVersion}}")
+	if version.Lang(wanted) == version.Lang(runtime.Version()) {
+		return "GOTOOLCHAIN=local"
+	}
+	return "GOTOOLCHAIN=" + wanted
 }
 
 func run(t testing.TB, dir, program string, args ...string) string {
