@@ -34,6 +34,7 @@ const (
 	NewerObject       Cause = "NewerObject"       // this client cannot read an object that a newer release stored
 	MissingCapability Cause = "MissingCapability" // this host cannot do what a command needs
 	JournalTooShort   Cause = "JournalTooShort"   // a command is older than this host's journal
+	FleetTooOld       Cause = "FleetTooOld"       // the fleet's feature level is below that of the previous release
 
 	// Only release 0.2.0 has these.
 	GrantNeedsPath    Cause = "GrantNeedsPath"

@@ -20,7 +20,8 @@ const (
 
 	// MinLevel is the level of the previous release, and rises with each release. The state machine
 	// replays every level, but a fleet works only from this one, so no other code checks for less.
-	MinLevel = Level8
+	MinLevel   = Level8
+	MinRelease = "0.6.0"
 
 	// Level4, of release 0.2.0, has definitions, secrets, session permissions and packed outputs.
 	Level4 uint32 = 4
@@ -44,6 +45,16 @@ const (
 	// Level9 is that of release 0.7.0. Its formats can change until that release.
 	Level9 uint32 = 9
 )
+
+// CheckFleetLevel returns an error if this release cannot work with a running fleet at a feature level.
+func CheckFleetLevel(level uint32) error {
+	if level >= MinLevel {
+		return nil
+	}
+	return fleet.Errorf(fleet.Conflict, "the fleet is too old for this release: upgrade all voters to %s first", MinRelease).
+		Because(fleet.FleetTooOld).
+		WithHint("use the client of %s for that; or stop all voters, replace their binaries with this one, and start them", MinRelease)
+}
 
 // ErrNeedsLevel6 rejects a definition that voters below Level6 cannot read.
 var ErrNeedsLevel6 = fleet.Errorf(fleet.Conflict, "it requires release 0.4.0 on all voters").

@@ -58,6 +58,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/lifecycle"
+	"fleet/node/lib/sleep"
 	"fleet/node/peer/inboundprobe"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -273,6 +274,10 @@ func (v *Voter) lead(ctx context.Context) error {
 	}
 
 	v.cfg.Beats.Kick()
+	if !v.raiseToMinLevel(ctx) {
+		return nil
+	}
+
 	wg.Go(func() { v.StateWriter.Reconcile(ctx) })
 	wg.Go(func() { v.trust.PushTrust(ctx) })
 	wg.Go(func() { v.trust.ProbeOfflineVoters(ctx) })
@@ -284,6 +289,26 @@ func (v *Voter) lead(ctx context.Context) error {
 		}
 	}
 	return v.Delivery.Dispatcher.Lead(ctx)
+}
+
+// raiseToMinLevel returns true once the fleet is at a feature level at which this release works, or false
+// if ctx ends first.
+func (v *Voter) raiseToMinLevel(ctx context.Context) bool {
+	logged := ""
+	for {
+		err := v.StateWriter.RequireMinLevel(ctx)
+		if err == nil {
+			return true
+		}
+
+		if err.Error() != logged && ctx.Err() == nil {
+			logged = err.Error()
+			v.cfg.Logger.Warn("cannot raise the feature level", "err", err)
+		}
+		if !sleep.For(ctx, time.Second) {
+			return false
+		}
+	}
 }
 
 // ensureFleetExists commits the genesis entry of a new fleet, and then removes the genesis file.

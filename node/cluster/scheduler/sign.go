@@ -38,6 +38,9 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 	if err := s.host.FSM().WaitApplied(ctx, req.Index); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "it has not caught up with the log: %w", err)
 	}
+	if err := entry.CheckFleetLevel(s.host.FSM().Store().Features()); err != nil {
+		return nil, err
+	}
 
 	// There are two clocks: the wall clock drives schedules, and fleet time (the stamp) drives
 	// commands and permissions.

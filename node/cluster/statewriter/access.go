@@ -6,13 +6,8 @@ package statewriter
 // Every voter checks permissions again when it applies the log entry (Apply, in package raftfsm).
 // The checks here cover what Apply cannot see, such as a document's content or Raft's configuration.
 // They concern only limited operators, whose permissions all come from roles.
-//
-// Voters of different releases must reach the same result for each entry. A request that older
-// voters would treat differently therefore requires a feature level, a number that rises only when
-// all voters support it.
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -31,9 +26,7 @@ func (w *Writer) createLease(ctx context.Context, body, proof []byte) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	grantErr := checkGrantable(req.May)
-	levelErr := w.requireAccessLevel(ctx, body)
-	if err := cmp.Or(grantErr, levelErr); err != nil {
+	if err := checkGrantable(req.May); err != nil {
 		return nil, err
 	}
 
@@ -92,21 +85,6 @@ func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	return view
 }
 
-// requireAccessLevel rejects a request or role that has tunnels, terms, a personal account or
-// limits on DefinePackage, unless all voters support it.
-func (w *Writer) requireAccessLevel(ctx context.Context, body []byte) error {
-	level := w.cfg.FSM.Store().Features()
-	switch {
-	case level < entry.Level8 && policy.LimitsPackages(body):
-		return w.requireLevel(ctx, entry.Level8)
-	case level < entry.Level7 && entry.NamesPersonalAccount(body):
-		return w.requireLevel(ctx, entry.Level7)
-	case level < entry.Level6 && entry.NamesAccessFields(body):
-		return w.requireLevel(ctx, entry.Level6)
-	}
-	return nil
-}
-
 // checkRole rejects a role with an unknown operation.
 func checkRole(name string, content []byte) error {
 	role, err := policy.Parse(name, content)
@@ -133,15 +111,9 @@ func (w *Writer) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
 		return nil
 	}
 
-	// These two parameters mark a dry run that an old agent would run for real. Voters of release
-	// 0.3.0 do not know the first, and those of 0.4.0 the second. They would deny a command that
-	// newer voters accept, so it must not reach the log.
+	// Only the voters add this marker, to the commands that they derive.
 	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set {
 		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
-	}
-	_, checksPackage := req.Parameters[document.PackageCheckNeedsUpgrade]
-	if checksPackage && w.cfg.FSM.Store().Features() < entry.Level7 {
-		return policy.Denied("checking a software package requires release 0.5.0 on all voters")
 	}
 
 	r := req.Permission()

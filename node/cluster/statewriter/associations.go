@@ -1,8 +1,6 @@
 package statewriter
 
 import (
-	"encoding/json"
-
 	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -26,26 +24,6 @@ func (w *Writer) checkAssociation(item *entry.DefineItemV1, content, proof []byt
 	if _, err := association.TimetableOf(association.ScheduleOf(a), w.cfg.Wall()); err != nil {
 		return withField(err)
 	}
-	if err := engine.CheckSchedule(store.View, a.Schedule); err != nil {
-		return err
-	}
-
-	if hasHookFields(content) && store.Features() < entry.Level7 {
-		return fleet.Errorf(fleet.Conflict, "--before, --after and --health require feature level %d for an association", entry.Level7).
-			WithHint("upgrade all voters: fleet upgrade --help")
-	}
-	if hasModeFields(content) && store.Features() < entry.Level7 {
-		return fleet.Errorf(fleet.Conflict, "a mode or runbook requires feature level %d for an association", entry.Level7).
-			WithHint("upgrade all voters: fleet upgrade --help")
-	}
-	if hasFreezeField(content) && store.Features() < entry.Level8 {
-		return fleet.Errorf(fleet.Conflict, "--skip-during-freeze requires feature level %d", entry.Level8).
-			WithHint("upgrade all voters: fleet upgrade --help")
-	}
-	if hasContinueField(content) && store.Features() < entry.Level8 {
-		return fleet.Errorf(fleet.Conflict, "ContinueFrom requires feature level %d", entry.Level8).
-			WithHint("upgrade all voters: fleet upgrade --help")
-	}
 
 	// Only the last KeptVersions versions are stored. While new ones fail their rollouts, an old one
 	// stays active, and must not be pushed out.
@@ -60,37 +38,6 @@ func (w *Writer) checkAssociation(item *entry.DefineItemV1, content, proof []byt
 		return err
 	}
 	return withField(engine.CheckAssociation(store.View, a, owner))
-}
-
-// hasHookFields reports whether an association has a field that voters below entry.Level7
-// reject. They reject it even if its value is empty.
-func hasHookFields(content []byte) bool {
-	var fields struct{ Before, After, Health json.RawMessage }
-	if json.Unmarshal(content, &fields) != nil {
-		return false
-	}
-	return fields.Before != nil || fields.After != nil || fields.Health != nil
-}
-
-// hasModeFields is like hasHookFields, for entry.Level7.
-func hasModeFields(content []byte) bool {
-	var fields struct{ Mode, Runbook, TargetParameter json.RawMessage }
-	if json.Unmarshal(content, &fields) != nil {
-		return false
-	}
-	return fields.Mode != nil || fields.Runbook != nil || fields.TargetParameter != nil
-}
-
-// hasFreezeField is like hasHookFields, for entry.Level8.
-func hasFreezeField(content []byte) bool {
-	var fields struct{ SkipDuringFreeze json.RawMessage }
-	return json.Unmarshal(content, &fields) == nil && fields.SkipDuringFreeze != nil
-}
-
-// hasContinueField is like hasFreezeField.
-func hasContinueField(content []byte) bool {
-	var fields struct{ ContinueFrom json.RawMessage }
-	return json.Unmarshal(content, &fields) == nil && fields.ContinueFrom != nil
 }
 
 // checkHandover rejects a new owner who would add hosts to an unchanged association.

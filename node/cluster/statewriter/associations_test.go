@@ -17,7 +17,7 @@ import (
 )
 
 // The operator pat may define associations named web-*, for hosts with role=web. An association is
-// rejected when it is stored if it exceeds that role, the feature level or a limit.
+// rejected when it is stored if it exceeds that role or a limit.
 func TestAssociationIsCheckedAtPut(t *testing.T) {
 	// put checks an association after edit, in a state that fill has changed.
 	put := func(item entry.DefineItemV1, edit func(*fleet.Association), fill func(*state.Txn)) error {
@@ -42,9 +42,6 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 		return c.checkAssociation(&item, content, proof)
 	}
 	item, asIs, empty := entry.DefineItemV1{Name: "web-0"}, func(*fleet.Association) {}, func(*state.Txn) {}
-	atLevel := func(level uint32) func(*state.Txn) {
-		return func(txn *state.Txn) { txn.SetFeatures(level, 1) }
-	}
 	testcheck.NoError(t, put(item, asIs, empty))
 
 	// The name is checked first, so that the error does not reveal whether the document exists.
@@ -55,26 +52,6 @@ func TestAssociationIsCheckedAtPut(t *testing.T) {
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Targets[0] = db }, empty), fleet.Denied, "Targets")
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.CanaryHosts = &db }, empty), fleet.NotFound, "CanaryHosts")
 	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Schedule = "daily" }, empty), fleet.Invalid, "Schedule")
-
-	installs := func(a *fleet.Association) { a.Script, a.Patch = "", fleet.PatchInstall }
-	testcheck.Error(t, put(item, installs, empty), fleet.Conflict, "requires release 0.4.0")
-
-	wraps := func(a *fleet.Association) { a.Schedule = "cron(0 22-2 * * ? *)" }
-	testcheck.Error(t, put(item, wraps, empty), fleet.Conflict, "requires release 0.4.0")
-	testcheck.NoError(t, put(item, wraps, atLevel(entry.Level6)))
-
-	hooked := func(a *fleet.Association) { a.Before = "true" }
-	testcheck.Error(t, put(item, hooked, atLevel(entry.Level7-1)), fleet.Conflict, "feature level 7")
-	testcheck.NoError(t, put(item, hooked, atLevel(entry.Level7)))
-
-	// Voters of release 0.5.0 reject these fields.
-	for _, add := range []func(*fleet.Association){
-		func(a *fleet.Association) { a.SkipDuringFreeze = true },
-		func(a *fleet.Association) { a.Mode, a.ContinueFrom = fleet.ModeSSM, "2026-01-01T00:00:00Z" },
-	} {
-		testcheck.Error(t, put(item, add, atLevel(entry.Level8-1)), fleet.Conflict, "feature level 8")
-		testcheck.NoError(t, put(item, add, atLevel(entry.Level8)))
-	}
 
 	// The fleet has as many associations as it can, and version 1 of web-0 is active.
 	full := func(txn *state.Txn) {

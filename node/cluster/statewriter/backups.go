@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"fleet/node/cluster/backup"
-	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
@@ -17,15 +16,6 @@ import (
 func (w *Writer) scheduleBackup(ctx context.Context, body, proof []byte) ([]byte, error) {
 	req, err := entry.ParseScheduleBackup(body)
 	if err != nil {
-		return nil, err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
-		return nil, err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level7, entry.NamesBackupKeys, body); err != nil {
-		return nil, err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level8, entry.NamesBackupFiles, body); err != nil {
 		return nil, err
 	}
 
@@ -49,9 +39,6 @@ func (w *Writer) scheduleBackup(ctx context.Context, body, proof []byte) ([]byte
 			Modified:   e.Stamp,
 		}
 		if _, _, err := backup.ParseSchedule(schedule); err != nil {
-			return nil, err
-		}
-		if err := engine.CheckSchedule(w.cfg.FSM.Store().View, req.Schedule); err != nil {
 			return nil, err
 		}
 	}

@@ -8,9 +8,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 // checkPatchSteps rejects a command that would scan or install by the wrong
@@ -54,19 +52,6 @@ func (w *Writer) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, 
 		if err := definition.CheckBaselines(entries, stored, groups); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// checkBaseline rejects a baseline that voters below entry.Level6 cannot read. They would
-// fail every patch command.
-func checkBaseline(v state.View, content []byte) error {
-	b, err := definition.ParseBaseline(content)
-	if err != nil {
-		return err
-	}
-	if !definition.Patchable(b.OperatingSystem) && v.Features() < entry.Level6 {
-		return window.InField("OperatingSystem", entry.ErrNeedsLevel6)
 	}
 	return nil
 }

@@ -10,16 +10,6 @@ import (
 	"fleet/raftfsm/state"
 )
 
-func TestBaselineLevel(t *testing.T) {
-	check := func(level uint32, system string) error {
-		c, _ := withRule(fleet.AccessRule{}, func(txn *state.Txn) { txn.SetFeatures(level, 1) })
-		return checkBaseline(c.cfg.FSM.Store().View, []byte("OperatingSystem: "+system))
-	}
-	testcheck.NoError(t, check(entry.Level6-1, "RASPBIAN"))
-	testcheck.Error(t, check(entry.Level6-1, "MACOS"), fleet.Conflict, "requires release 0.4.0")
-	testcheck.NoError(t, check(entry.Level6, "MACOS"))
-}
-
 // The state can change before the command is proposed, so that Apply would accept it unchecked.
 func TestPatchCheckFailsWithItsDryRun(t *testing.T) {
 	c, proof := withRule(fleet.AccessRule{}, func(*state.Txn) {})

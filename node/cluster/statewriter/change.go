@@ -28,9 +28,6 @@ func (w *Writer) applyChange(ctx context.Context, body, proof []byte) ([]byte, e
 	if err := wire.StrictJSON(body, &req); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
 	}
-	if err := w.requireLevel(ctx, entry.Level7); err != nil {
-		return nil, err
-	}
 
 	change := &entry.ChangeV1{Parts: req.Parts, Basis: req.Basis, Source: sourceOf(ctx), Claimed: clientaddr.From(ctx)}
 	whole := entry.NewChange(w.cfg.Now().UnixNano(), change)

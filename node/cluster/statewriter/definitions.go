@@ -1,7 +1,6 @@
 package statewriter
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -35,13 +34,11 @@ func (w *Writer) defineSigned(ctx context.Context, t definition.Type, sent fleet
 	if err != nil {
 		return nil, err
 	}
-	if err := req.CheckDigests(); err != nil { // Apply checks this only from entry.Level7
+	if err := req.CheckDigests(); err != nil {
 		return nil, err
 	}
-	if t.Level > 0 || req.NamesRoleFields() {
-		if err := w.requireLevel(ctx, max(t.Level, entry.Level5)); err != nil {
-			return nil, err
-		}
+	if err := w.requireLevel(ctx, t.Level); err != nil {
+		return nil, err
 	}
 
 	contents := map[fleet.Digest][]byte{}
@@ -51,7 +48,7 @@ func (w *Writer) defineSigned(ctx context.Context, t definition.Type, sent fleet
 	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
 	for i := range req.Items {
 		item := &req.Items[i]
-		if err := w.checkItem(ctx, t, item, contents, proof); err != nil {
+		if err := w.checkItem(t, item, contents, proof); err != nil {
 			return nil, err
 		}
 		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
@@ -68,8 +65,7 @@ func (w *Writer) defineSigned(ctx context.Context, t definition.Type, sent fleet
 }
 
 // checkItem validates the change of one definition. contents holds the request's contents.
-func (w *Writer) checkItem(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
-	contents map[fleet.Digest][]byte, proof []byte) error {
+func (w *Writer) checkItem(t definition.Type, item *entry.DefineItemV1, contents map[fleet.Digest][]byte, proof []byte) error {
 	for _, l := range item.Labels {
 		if !t.Labels.Allows(l.Label) {
 			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
@@ -83,7 +79,7 @@ func (w *Writer) checkItem(ctx context.Context, t definition.Type, item *entry.D
 		if err := w.checkEncryptionKey(item.Name, item.Attributes); err != nil {
 			return err
 		}
-		if err := w.checkAgainstState(ctx, t, item, content, proof); err != nil {
+		if err := w.checkAgainstState(t, item, content, proof); err != nil {
 			return policy.WithTemplateRemedy(err)
 		}
 		if err := checkScans(w.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
@@ -98,18 +94,13 @@ func (w *Writer) checkItem(ctx context.Context, t definition.Type, item *entry.D
 }
 
 // checkAgainstState runs the checks of a type that need the fleet's state or the signer.
-func (w *Writer) checkAgainstState(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
-	content, proof []byte) error {
+func (w *Writer) checkAgainstState(t definition.Type, item *entry.DefineItemV1, content, proof []byte) error {
 	v := w.cfg.FSM.Store().View
 	switch t.Name {
 	case fleet.GrantType:
 		return w.authorizeGrant(item, content, proof)
 	case fleet.RoleType:
-		roleErr := checkRole(item.Name, content)
-		levelErr := w.requireAccessLevel(ctx, content)
-		return cmp.Or(roleErr, levelErr)
-	case "Baseline":
-		return window.InField(item.Name, checkBaseline(v, content))
+		return checkRole(item.Name, content)
 	case fleet.ProviderType:
 		return checkProvider(v, content, w.cfg.Now().UnixNano())
 	case fleet.SnapshotType:
@@ -118,8 +109,6 @@ func (w *Writer) checkAgainstState(ctx context.Context, t definition.Type, item 
 		return checkSnapshotLabel(v, item.Name, content)
 	case fleet.SnapshotDefaultType:
 		return checkSnapshotDefault(v, content)
-	case fleet.RunbookType:
-		return window.InField(item.Name, w.checkRunbook(ctx, content))
 	case fleet.WindowType:
 		return window.InField(item.Name, w.checkWindow(item, content, proof))
 	case fleet.AssociationType:

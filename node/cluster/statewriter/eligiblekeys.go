@@ -15,16 +15,11 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 )
 
-// keyToRecord returns the quorum key of a candidate, or zero while some members could not read it.
-func (w *Writer) keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
-	if w.cfg.FSM.Store().Features() < entry.Level8 {
-		return fleet.PublicKey{}, nil
-	}
-
+// keyToRecord returns the quorum key of a candidate.
+func keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
 	// The voters verify the certificate whenever the host connects.
 	cert, err := x509.ParseCertificate(cand.QuorumCertificate)
 	if err != nil {
@@ -37,12 +32,9 @@ func (w *Writer) keyToRecord(cand fleet.NewVoter) (fleet.PublicKey, error) {
 	return fleet.PublicKey(key), nil
 }
 
-// recordMissingKeys records the keys of the hosts that became eligible below entry.Level8. From
-// that level, the voters refuse such a host until this has succeeded.
+// recordMissingKeys records the keys of the hosts that became eligible before release 0.6.0, which did
+// not store them. The voters refuse such a host until this has succeeded.
 func (w *Writer) recordMissingKeys(ctx context.Context) error {
-	if w.cfg.FSM.Store().Features() < entry.Level8 {
-		return nil
-	}
 	servers, err := w.cfg.Quorum.Servers()
 	if err != nil {
 		return err

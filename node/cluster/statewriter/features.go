@@ -2,7 +2,6 @@ package statewriter
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -11,7 +10,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
 )
 
@@ -23,6 +21,10 @@ import (
 // after every quorum member has reported support for their feature level over its own RPC
 // connection; gossip is not trusted for this. The level is committed to the log and never
 // decreases.
+//
+// A fleet below entry.MinLevel does no work: its voters only replay the log, replicate it and raise the
+// level. That step does not wait for members that are offline, or a fleet with a dead voter could neither
+// rise nor remove it. Such a member halts when it returns, and continues once it has a newer binary.
 
 const (
 	// raiseEvery is how often the leader checks whether the level can be raised.
@@ -93,15 +95,6 @@ func (w *Writer) requireLevel(ctx context.Context, need uint32) error {
 	return err
 }
 
-// requireLevelIf is like requireLevel, but only if needs reports that the request uses the level.
-// It skips that parsing once the level is in effect.
-func (w *Writer) requireLevelIf(ctx context.Context, level uint32, needs func(body []byte) bool, body []byte) error {
-	if w.cfg.FSM.Store().Features() >= level || !needs(body) {
-		return nil
-	}
-	return w.requireLevel(ctx, level)
-}
-
 // raiseFeatureLevel raises the level to the highest that all quorum members support. It fails if that is
 // below need.
 func (w *Writer) raiseFeatureLevel(ctx context.Context, need uint32) error {
@@ -113,17 +106,19 @@ func (w *Writer) raiseFeatureLevel(ctx context.Context, need uint32) error {
 		return err
 	}
 
-	var unreachable []string
 	lowest := w.cfg.Level()
+	var unreachable []fleet.NodeID
 	for id, level := range levels {
 		if level == levelUnknown {
-			unreachable = append(unreachable, w.cfg.FSM.Store().NodeName(id))
+			unreachable = append(unreachable, id)
+			level = entry.MinLevel
 		}
 		lowest = min(lowest, level)
 	}
-	if len(unreachable) > 0 {
-		slices.Sort(unreachable)
-		names := strings.Join(unreachable, ", ")
+
+	mayLeaveBehind := need <= entry.MinLevel && w.hasMajorityWithout(unreachable)
+	if len(unreachable) > 0 && !mayLeaveBehind {
+		names := w.joinNames(unreachable)
 		return fleet.Errorf(fleet.Conflict,
 			"this requires feature level %d, which cannot be confirmed: no response from voter %s", need, names).
 			WithHint("start fleet on %s, then try again", names)
@@ -145,58 +140,83 @@ func (w *Writer) raiseFeatureLevel(ctx context.Context, need uint32) error {
 	return nil // raised by this entry or a concurrent one
 }
 
+// hasMajorityWithout reports whether most voters remain if some members halt.
+func (w *Writer) hasMajorityWithout(members []fleet.NodeID) bool {
+	voters := w.cfg.FSM.Store().Trust().VoterIDs()
+	remaining := 0
+	for _, id := range voters {
+		if !slices.Contains(members, id) {
+			remaining++
+		}
+	}
+	return remaining > len(voters)/2
+}
+
 // checkNoneBehind names the voters that report a level below need.
 func (w *Writer) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) error {
-	var behind []string
+	var behind []fleet.NodeID
 	for id, level := range levels {
 		if level != levelUnknown && level < need {
-			behind = append(behind, w.cfg.FSM.Store().NodeName(id))
+			behind = append(behind, id)
 		}
 	}
 	if len(behind) == 0 {
 		return nil
 	}
 
-	slices.Sort(behind)
-	names := strings.Join(behind, ", ")
+	names := w.joinNames(behind)
+	if need <= entry.MinLevel {
+		return fleet.Errorf(fleet.Conflict, "the fleet cannot work while voter %s runs a release before %s", names, entry.MinRelease).
+			Because(fleet.FleetTooOld).
+			WithHint("replace the binary on %s, and restart fleet there", names)
+	}
 	return fleet.Errorf(fleet.Conflict,
 		"this requires feature level %d, which is not supported by the release on voter %s", need, names).
 		WithHint("upgrade fleet on %s, then try again", names)
 }
 
-// checkForwardable checks a request before it is forwarded to the leader. It rejects one that needs
-// entry.Level5 while a voter's release is too old for that. That voter may be the leader, which
-// would misread the request and report a bad signature.
-func (w *Writer) checkForwardable(ctx context.Context, operation string, body []byte) error {
-	if w.cfg.FSM.Store().Features() >= entry.Level5 || !needsRoleLevel(operation, body) {
+func (w *Writer) joinNames(hosts []fleet.NodeID) string {
+	var names []string
+	for _, id := range hosts {
+		names = append(names, w.cfg.FSM.Store().NodeName(id))
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}
+
+// RequireMinLevel returns nil if the fleet is at entry.MinLevel or above, raising it first if possible.
+// It runs on the leader.
+func (w *Writer) RequireMinLevel(ctx context.Context) error {
+	if !w.cfg.FSM.Store().Fleet().Genesis {
+		return fleet.Errorf(fleet.Unavailable, "the fleet is still being created")
+	}
+	return w.requireLevel(ctx, entry.MinLevel)
+}
+
+// awaitMinLevel waits for the leader to raise the fleet to entry.MinLevel, which it does as soon as it is
+// elected. It fails at once if a voter prevents that.
+func (w *Writer) awaitMinLevel(ctx context.Context) error {
+	if w.cfg.FSM.Store().Features() >= entry.MinLevel {
 		return nil
 	}
+
+	ctx, cancel := context.WithTimeout(ctx, w.scaled(leaderWait))
+	defer cancel()
 	levels, err := w.fetchFeatureLevels(ctx)
 	if err != nil {
 		return err
 	}
-	return w.checkNoneBehind(levels, entry.Level5)
-}
-
-func needsRoleLevel(operation string, body []byte) bool {
-	switch operation {
-	case entry.KindSignal.Operation(), entry.KindCreateLease.Operation(), entry.KindRevokeLease.Operation():
-		return true
-	}
-	t, err := definition.ByOperation(operation)
-	if err != nil {
-		return entry.NamesRoleFields(body) // not a definition
+	if err := w.checkNoneBehind(levels, entry.MinLevel); err != nil {
+		// A client that follows an upgrade retries this kind, until the upgrade is rolled back.
+		return fleet.Errorf(fleet.Unavailable, "%w", err).WithHint("%s", fleet.HintOf(err))
 	}
 
-	var sent fleet.SignedDefine
-	if json.Unmarshal(body, &sent) != nil {
-		return false // the leader reports it
+	for w.cfg.FSM.Store().Features() < entry.MinLevel {
+		if !sleep.For(ctx, leaderPoll) {
+			return fleet.Errorf(fleet.Unavailable, "the leader has not yet raised the feature level to %d", entry.MinLevel)
+		}
 	}
-	req, err := entry.ParseDefine(sent.Request)
-	if err != nil {
-		return false
-	}
-	return t.Level > 0 || req.NamesRoleFields()
+	return nil
 }
 
 // fetchFeatureLevels returns the feature level supported by each host in trust.json or the Raft

@@ -12,7 +12,6 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/scap"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -81,9 +80,6 @@ func (scan hardeningScan) check(v state.View) error {
 		return err
 	}
 
-	if v.Features() < entry.Level8 {
-		return fleet.Errorf(fleet.Conflict, "tailoring files require release 0.6.0 on every voter").WithHint("see: fleet upgrade")
-	}
 	tailoring, err := storedHardeningFile(v, scan.tailoring, scan.tailoringSHA256)
 	if err != nil {
 		return err

@@ -459,8 +459,8 @@ func (l *leader) uncheckedEntry(s signed) entry.Body {
 // untabledChecks lists the functions that are named like checks, but have no row in the tables above.
 var untabledChecks = map[string][]string{
 	"they only call other checks":                  {"checkAgainstState", "checkItemRemoval", "checkChange", "checkParts"},
-	"they concern the route, and not the request":  {"checkSameSigner", "checkLeaderClock", "checkForwardable"},
-	"they only require a feature level":            {"checkBaseline", "checkRunbook", "checkNotificationLevel", "checkNoneBehind"},
+	"they concern the route, and not the request":  {"checkSameSigner", "checkLeaderClock"},
+	"they only require a feature level":            {"checkNoneBehind"},
 	"their requests never reach Apply":             {"checkRemovals", "checkMajority", "checkSteps", "checkSilenceRoom"},
 	"the voters that sign the next step repeat it": {"checkApprovalSubject"},
 }

@@ -79,9 +79,6 @@ func (w *Writer) createActivation(ctx context.Context, body, proof []byte) ([]by
 	if err != nil {
 		return nil, err
 	}
-	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
-		return nil, err
-	}
 
 	// Labels can give a host access to secrets, so check all that the new host will have.
 	labels := entry.Labels(req.Tags)
@@ -165,9 +162,6 @@ func (w *Writer) sendCommand(ctx context.Context, body, proof []byte) ([]byte, e
 	if earlier != nil {
 		return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(earlier)})
 	}
-	if err := w.requireCommandLevels(ctx, body); err != nil {
-		return nil, err
-	}
 
 	content, version, err := w.documentOf(req)
 	if err != nil {
@@ -215,23 +209,6 @@ func (w *Writer) sendCommand(ctx context.Context, body, proof []byte) ([]byte, e
 	w.cfg.Logger.Info("command accepted",
 		"command", cmd.ID, "document", cmd.DocumentName, "operator", cmd.Operator, "targets", len(cmd.Targets))
 	return json.Marshal(ssm.SendCommandResult{Command: ssmview.Command(cmd)})
-}
-
-// requireCommandLevels requires the feature levels that a SendCommand request uses.
-func (w *Writer) requireCommandLevels(ctx context.Context, body []byte) error {
-	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
-		return err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level6, entry.NamesDestinations, body); err != nil {
-		return err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level7, entry.NamesPatchRun, body); err != nil {
-		return err
-	}
-	if err := w.requireLevelIf(ctx, entry.Level8, entry.NamesOnOffline, body); err != nil {
-		return err
-	}
-	return w.requireAccessLevel(ctx, body)
 }
 
 func (w *Writer) cancelCommand(ctx context.Context, body, proof []byte) ([]byte, error) {

@@ -57,9 +57,6 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	if err != nil {
 		return nil, err
 	}
-	if err := checkNotificationLevel(v.Features(), n, content); err != nil {
-		return nil, err
-	}
 
 	may := policy.Of(owner)
 	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
@@ -155,24 +152,4 @@ func readableSpelling(v state.View, may *policy.Permissions, name string) (strin
 		}
 	}
 	return "", false
-}
-
-// checkNotificationLevel rejects events and sinks that require a higher feature level, because
-// older voters could not read them.
-func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
-	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
-	if level < entry.Level6 && patchEvents {
-		return window.InField("On", entry.ErrNeedsLevel6)
-	}
-	if level < entry.Level6 && slices.Contains(n.On, notification.Heartbeat) {
-		return window.InField("On", entry.ErrNeedsLevel6)
-	}
-	if level < entry.Level7 && entry.NamesDataSync(content) {
-		return fleet.Errorf(fleet.Conflict, "copying the inventory requires release 0.5.0 on all voters").
-			WithHint("upgrade them: fleet upgrade --help")
-	}
-	if level < entry.Level6 && entry.NamesSinkFields(content) {
-		return entry.ErrNeedsLevel6
-	}
-	return nil
 }

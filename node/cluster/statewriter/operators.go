@@ -35,9 +35,6 @@ func (w *Writer) putOperator(ctx context.Context, body, proof []byte) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	if err := w.requireLevelIf(ctx, entry.Level5, entry.NamesRoleFields, body); err != nil {
-		return nil, err
-	}
 	return w.proposeOperator(ctx, req.May, &entry.PutOperator{Authority: w.newAuthority(body, proof)})
 }
 

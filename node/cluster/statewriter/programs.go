@@ -70,8 +70,7 @@ func (w *Writer) replicateProgram(ctx context.Context, d fleet.Digest, size int6
 		err := w.cfg.Spread(copyCtx, v, d)
 		cancel()
 		if err != nil {
-			// Release 0.2.0 reports a size over its limit as Invalid.
-			if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
+			if fleet.KindOf(err) == fleet.TooLarge {
 				rejected++
 			}
 			failures = append(failures, fmt.Errorf("%s: %w", w.cfg.FSM.Store().NodeName(v), err))

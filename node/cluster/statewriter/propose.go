@@ -19,7 +19,7 @@ import (
 // propose commits a signed entry and returns Apply's result. It first does a dry run, so that
 // rejected requests do not use a log entry.
 func (w *Writer) propose(ctx context.Context, body entry.Body) (any, error) {
-	w.addSource(ctx, body)
+	addSource(ctx, body)
 	log, err := entry.Encode(body)
 	if err != nil {
 		return nil, err
@@ -91,9 +91,9 @@ func (w *Writer) Propose(ctx context.Context, body entry.Body) (raftfsm.Answer, 
 		return raftfsm.Answer{}, err
 	}
 
-	// requireLevel itself proposes the Features entry.
-	if kind := body.Kind(); kind != entry.KindFeatures {
-		if err := w.requireLevel(ctx, kind.Level()); err != nil {
+	// These two entries bring a fleet to the level that all others need.
+	if kind := body.Kind(); kind != entry.KindGenesis && kind != entry.KindFeatures {
+		if err := w.requireLevel(ctx, max(kind.Level(), entry.MinLevel)); err != nil {
 			return raftfsm.Answer{}, err
 		}
 	}

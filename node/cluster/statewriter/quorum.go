@@ -92,11 +92,6 @@ func (w *Writer) changeQuorum(ctx context.Context, body []byte) ([]byte, error) 
 	if err != nil {
 		return nil, err
 	}
-	if next.Succession != nil { // older voters would reject the entry
-		if err := w.requireLevel(ctx, entry.Level6); err != nil {
-			return nil, err
-		}
-	}
 	if err := w.checkRemovals(next, req.Remove); err != nil {
 		return nil, err
 	}
@@ -248,7 +243,7 @@ func (w *Writer) admit(ctx context.Context, store *state.Store, cand fleet.NewVo
 	if err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%s (%s) did not accept its quorum certificate: %w", n.Name, n.Address, err)
 	}
-	key, err := w.keyToRecord(cand)
+	key, err := keyToRecord(cand)
 	if err != nil {
 		return err
 	}
@@ -269,9 +264,6 @@ func (w *Writer) admit(ctx context.Context, store *state.Store, cand fleet.NewVo
 func (w *Writer) commitMarks(ctx context.Context, store *state.Store) error {
 	marks, err := w.cfg.Quorum.Marks()
 	if err != nil {
-		return err
-	}
-	if err := w.requireLevel(ctx, entry.KindMarks.Level()); err != nil {
 		return err
 	}
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"fleet/node/fleet"
@@ -190,35 +189,32 @@ func TestReconcile(t *testing.T) {
 	})
 }
 
-// Certificates do not expire, so from Level8 on the quorum records which key an eligible host has now.
+// Certificates do not expire, so the quorum records which key an eligible host has now.
 // Among several voters, a Marks entry also lets the new member confirm its state with the others.
 func TestAdmittedHostHasARecordedKey(t *testing.T) {
 	t.Parallel()
-	for level, want := range map[uint32]fleet.PublicKey{entry.Level8 - 1: {}, entry.Level8: keyOf("web1 quorum").Public()} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLeaderAt(t, level)
-			l.addVoters()
-			l.network.rpc.Serve(t, idOf("web1"), func(s *rpc.Server) {
-				rpc.MethodInstallQuorum.Handle(s, func(context.Context, identity.Peer, *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
-					return &rpc.Empty{}, nil
-				})
+	withLeader(t, "", func(t *testing.T, l *leader) {
+		l.addVoters()
+		l.network.rpc.Serve(t, idOf("web1"), func(s *rpc.Server) {
+			rpc.MethodInstallQuorum.Handle(s, func(context.Context, identity.Peer, *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
+				return &rpc.Empty{}, nil
 			})
-			certificate, err := identity.NewRootCertificate(keyOf("web1 quorum"), "test", time.Now()) // only its key is read
-			testcheck.NoError(t, err)
-			web1 := fleet.NewVoter{InstanceId: idOf("web1"), QuorumCertificate: certificate, IssuerCertificate: certificate}
-
-			l.mustSend(quorumChange(fleet.ChangeQuorumRequest{Candidates: []fleet.NewVoter{web1}}))
-
-			servers, err := l.cfg.Quorum.Servers()
-			testcheck.NoError(t, err)
-			if eligible := (quorum.Server{ID: idOf("web1"), Key: want}); !slices.Contains(servers, eligible) {
-				t.Errorf("level %d: the quorum is %+v, want it to have %+v", level, servers, eligible)
-			}
-			if marks := l.cfg.FSM.Store().Marks(); len(marks) != 3 {
-				t.Errorf("level %d: the state has %d marks, want one for each of the 3 voters", level, len(marks))
-			}
 		})
-	}
+		certificate, err := identity.NewRootCertificate(keyOf("web1 quorum"), "test", time.Now()) // only its key is read
+		testcheck.NoError(t, err)
+		web1 := fleet.NewVoter{InstanceId: idOf("web1"), QuorumCertificate: certificate, IssuerCertificate: certificate}
+
+		l.mustSend(quorumChange(fleet.ChangeQuorumRequest{Candidates: []fleet.NewVoter{web1}}))
+
+		servers, err := l.cfg.Quorum.Servers()
+		testcheck.NoError(t, err)
+		if eligible := (quorum.Server{ID: idOf("web1"), Key: keyOf("web1 quorum").Public()}); !slices.Contains(servers, eligible) {
+			t.Errorf("the quorum is %+v, want it to have %+v", servers, eligible)
+		}
+		if marks := l.cfg.FSM.Store().Marks(); len(marks) != 3 {
+			t.Errorf("the state has %d marks, want one for each of the 3 voters", len(marks))
+		}
+	})
 }
 
 // Two hosts became eligible before keys were recorded. The leader asks each for its key, but does not bring

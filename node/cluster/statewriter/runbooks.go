@@ -1,7 +1,6 @@
 package statewriter
 
 import (
-	"context"
 	"slices"
 
 	"fleet/node/command/engine"
@@ -10,21 +9,6 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm/entry"
 )
-
-// checkRunbook rejects a runbook that some voters cannot read.
-func (w *Writer) checkRunbook(ctx context.Context, content []byte) error {
-	book, err := runbook.Parse(content)
-	if err != nil {
-		return err
-	}
-	if book.HasNewCalls() {
-		return w.requireLevel(ctx, entry.Level7)
-	}
-	if !book.Extended {
-		return nil
-	}
-	return w.requireLevel(ctx, entry.Level6)
-}
 
 // checkRunbookRemoval rejects the removal of a runbook while a run may still need its cleanup steps, or is
 // rolling back.

@@ -19,22 +19,14 @@ func sourceOf(ctx context.Context) string {
 	return address
 }
 
-// addSource puts the client's addresses into a signed entry or a login, once all voters can read them.
-func (w *Writer) addSource(ctx context.Context, body entry.Body) {
-	level := w.cfg.FSM.Store().Features()
-	var claimed string
-	if level >= entry.Level6 {
-		claimed = clientaddr.From(ctx)
-	}
-
+// addSource puts the client's addresses into a signed entry or a login.
+func addSource(ctx context.Context, body entry.Body) {
 	switch e := body.(type) {
 	case *entry.Login: // it has its Source already
-		e.Claimed = claimed
+		e.Claimed = clientaddr.From(ctx)
 	case interface{ Signed() *entry.Authority }:
-		if level >= entry.Level5 {
-			authority := e.Signed()
-			authority.Source = sourceOf(ctx)
-			authority.Claimed = claimed
-		}
+		authority := e.Signed()
+		authority.Source = sourceOf(ctx)
+		authority.Claimed = clientaddr.From(ctx)
 	}
 }

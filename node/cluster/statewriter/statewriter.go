@@ -137,9 +137,6 @@ const (
 // Mutate commits an operator's signed request, forwarding it to the leader if necessary, and
 // returns the JSON response. A retry with the same proof gets the original response.
 func (w *Writer) Mutate(ctx context.Context, operation string, body, proof []byte) ([]byte, error) {
-	if err := w.checkForwardable(ctx, operation, body); err != nil {
-		return nil, err
-	}
 	if op, ok := ops.Lookup(operation); !ok || op.Class != ops.Signed {
 		return nil, fleet.Errorf(fleet.NotFound, "there is no signed operation %.64q", operation)
 	}
@@ -245,6 +242,9 @@ func (w *Writer) execute(ctx context.Context, operation string, body, proof []by
 	if !w.cfg.Quorum.Ready() {
 		return nil, fleet.Errorf(fleet.NotLeader, "%s is not the leader", w.cfg.FSM.Store().NodeName(w.cfg.Self))
 	}
+	if err := w.RequireMinLevel(ctx); err != nil {
+		return nil, err
+	}
 
 	// These carry their own signatures instead of an operator's proof.
 	switch operation {
@@ -280,12 +280,22 @@ func (w *Writer) execute(ctx context.Context, operation string, body, proof []by
 }
 
 // Read returns a state that includes every write acknowledged before the call, or the local
-// state if stale is set.
+// state if stale is set. The former fails in a fleet below entry.MinLevel.
 func (w *Writer) Read(ctx context.Context, stale bool) (*state.Store, error) {
 	if stale {
 		return w.cfg.FSM.Store(), nil
 	}
+	if err := w.catchUp(ctx); err != nil {
+		return nil, err
+	}
+	if err := w.awaitMinLevel(ctx); err != nil {
+		return nil, err
+	}
+	return w.cfg.FSM.Store(), nil
+}
 
+// catchUp waits until this host has applied every write that was acknowledged before the call.
+func (w *Writer) catchUp(ctx context.Context) error {
 	quorumCtx, end := w.cancelOnQuorumLoss(ctx)
 	defer end()
 	deadline, cancel := context.WithTimeout(quorumCtx, w.scaled(leaderWait))
@@ -295,19 +305,19 @@ func (w *Writer) Read(ctx context.Context, stale bool) (*state.Store, error) {
 		index, err := w.readIndex(deadline)
 		if err == nil {
 			if err = w.cfg.FSM.WaitApplied(ctx, index); err != nil {
-				return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the leader: %w", err)
+				return fleet.Errorf(fleet.Unavailable, "this host has not caught up with the leader: %w", err)
 			}
-			return w.cfg.FSM.Store(), nil
+			return nil
 		}
 
 		select {
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			return context.Cause(ctx)
 		case <-deadline.Done():
 			if ctx.Err() != nil {
-				return nil, context.Cause(ctx)
+				return context.Cause(ctx)
 			}
-			return nil, w.noQuorumError(deadline, err)
+			return w.noQuorumError(deadline, err)
 		case <-time.After(leaderPoll):
 		}
 	}

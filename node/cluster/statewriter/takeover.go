@@ -28,8 +28,5 @@ func (w *Writer) copyLeavingVoterFiles(ctx context.Context, current, next *ident
 		return w.cfg.TakeOver(ctx)
 	}
 	_, err := rpc.MethodTakeOver.Call(ctx, w.cfg.RPC, rpc.QuorumHost(next.Voters[0].Node), &rpc.Empty{})
-	if fleet.UnknownMethod.In(err) {
-		return nil // that voter runs an older release
-	}
 	return err
 }

@@ -62,9 +62,6 @@ func (w *Writer) checkWindow(item *entry.DefineItemV1, content, proof []byte) er
 	if err != nil {
 		return withField(err)
 	}
-	if err := engine.CheckSchedule(store.View, parsed.Schedule); err != nil {
-		return err
-	}
 
 	// Reject a schedule that starts far in the past. The voters would record every run since then
 	// as missed, which delays other windows.
@@ -95,9 +92,6 @@ func (w *Writer) signalExecution(ctx context.Context, body, proof []byte) ([]byt
 	req, err := entry.ParseSignal(body)
 	if err != nil {
 		return nil, err
-	}
-	if w.cfg.FSM.Store().Features() < entry.Level6 && entry.NamesPackedHosts(body) {
-		return nil, entry.ErrPackedRollout
 	}
 
 	signal := &entry.Signal{Authority: w.newAuthority(body, proof)}

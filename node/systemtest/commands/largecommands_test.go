@@ -21,7 +21,6 @@ import (
 	"fleet/node/sim"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -42,45 +41,38 @@ func fillFleet(t *testing.T, api *client.Client, store *state.Store) {
 	txn.Commit()
 }
 
-// Detached patching of a full fleet is split into rounds, or rejected below the level that has
-// them. The hosts are offline, so each round ends as soon as it starts.
+// Detached patching of a full fleet is split into rounds. The hosts are offline, so each round ends as
+// soon as it starts.
 func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	testcheck.Long(t)
-	for _, level := range []uint32{entry.Level6 - 1, entry.Level6} {
-		synctest.Test(t, func(t *testing.T) {
-			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": level}})
-			defer f.StopAll()
-			ctx, api, store := t.Context(), f.Client(), f.Nodes["n1"].Voter().Store()
-			f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
-			time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
-			fillFleet(t, api, store)
+	synctest.Test(t, func(t *testing.T) {
+		f := sim.New(t, 1, 0)
+		defer f.StopAll()
+		ctx, api, store := t.Context(), f.Client(), f.Nodes["n1"].Voter().Store()
+		time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
+		fillFleet(t, api, store)
 
-			hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
-			testcheck.NoError(t, err)
-			set, limits := patching.NewSet(hosts.Nodes, time.Now()), rollout.Options{AtOnce: rollout.Portion{N: 10, Percent: true}}
-			plan, err := set.Plan(ctx, api, limits)
-			testcheck.NoError(t, err)
-			install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
-			testcheck.NoError(t, err)
+		hosts, err := targets.Resolve(ctx, api, targets.Selector{Sets: []string{"*"}, Exclude: []string{"n1"}})
+		testcheck.NoError(t, err)
+		set, limits := patching.NewSet(hosts.Nodes, time.Now()), rollout.Options{AtOnce: rollout.Portion{N: 10, Percent: true}}
+		plan, err := set.Plan(ctx, api, limits)
+		testcheck.NoError(t, err)
+		install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
+		testcheck.NoError(t, err)
 
-			id, err := install.Detach(ctx, api, plan, limits)
-			if level < entry.Level6 {
-				testcheck.Error(t, err, fleet.TooLarge, "the IDs of its 10099 hosts total")
-				return
-			}
-			testcheck.NoError(t, err)
+		id, err := install.Detach(ctx, api, plan, limits)
+		testcheck.NoError(t, err)
 
-			ended, err := executions.Wait(ctx, api, id, func(*fleet.ExecutionView, error) {})
-			testcheck.NoError(t, err)
-			var got []string
-			for _, step := range ended.Steps {
-				got = append(got, fmt.Sprint(windows.StepName(&step), " ", step.Hosts.Offline))
-			}
-			if want := "patch (round 1) 4096, patch (round 2) 4096, patch (round 3) 1907"; strings.Join(got, ", ") != want {
-				t.Errorf("steps %q, want %s", got, want)
-			}
-		})
-	}
+		ended, err := executions.Wait(ctx, api, id, func(*fleet.ExecutionView, error) {})
+		testcheck.NoError(t, err)
+		var got []string
+		for _, step := range ended.Steps {
+			got = append(got, fmt.Sprint(windows.StepName(&step), " ", step.Hosts.Offline))
+		}
+		if want := "patch (round 1) 4096, patch (round 2) 4096, patch (round 3) 1907"; strings.Join(got, ", ") != want {
+			t.Errorf("steps %q, want %s", got, want)
+		}
+	})
 }
 
 // A query, a script and patching each address every host of a full fleet. The hosts are enrolled
@@ -91,7 +83,6 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		f := sim.New(t, 1, 0)
 		defer f.StopAll()
 		api, store := f.Client(), f.Nodes["n1"].Voter().Store()
-		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.Level5 })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		fillFleet(t, api, store)

@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,30 +16,20 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// TestFeatureLevel checks that no entry is proposed that an older quorum member could not
-// read, and that the error names that member. Once all members are upgraded, the level rises.
+// TestFeatureLevel checks that the level stays while a quorum member has the previous release, and that
+// the status names that member. Once all members are upgraded, the level rises.
 func TestFeatureLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := sim.NewWith(t, 3, 1, sim.Options{Levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+		const old = entry.MinLevel
+		f := sim.NewWith(t, 3, 1, sim.Options{Levels: map[string]uint32{"n1": old, "n2": old, "n3": old}})
 		defer f.StopAll()
-		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: f.Nodes["n1"].ID()}}}
-		propose := func() error { return f.Nodes[f.AwaitLeader()].TryPropose(t.Context(), marks) }
 		level := func() uint32 { return f.Nodes[f.AwaitLeader()].Voter().Store().Features() }
 		upgrade := func(name string) {
 			delete(f.Levels, name)
 			f.Crash(name)
 			f.Start(name)
 			f.AwaitReady(name)
-		}
-
-		// All voters have the older release.
-		time.Sleep(time.Minute)
-		err := propose()
-		saysWhy := strings.Contains(fmt.Sprint(err), "this host supports level 1") ||
-			strings.Contains(fmt.Sprint(err), "not supported by the release")
-		if fleet.KindOf(err) != fleet.Conflict || !saysWhy {
-			t.Errorf("with all of an older release: %v, want a conflict about the level", err)
 		}
 
 		// Only n2 has the older release, and an upgraded voter leads.
@@ -54,42 +43,35 @@ func TestFeatureLevel(t *testing.T) {
 			f.AwaitReady("n2")
 		}
 
-		err = propose()
-		testcheck.Error(t, err, fleet.Conflict, "not supported by the release on voter n2")
-		if fleet.HintOf(err) == "" {
-			t.Errorf("the error %v has no hint, want one", err)
-		}
-		if got := level(); got != 1 {
-			t.Errorf("feature level %d, want 1, which is all that n2 knows", got)
+		time.Sleep(time.Minute)
+		if got := level(); got != old {
+			t.Errorf("feature level %d, want %d, which is all that n2 knows", got, old)
 		}
 
 		c := f.Client()
 		var status fleet.GetStatusResult
 		f.CallWith(c, "GetStatus", fleet.GetStatusRequest{}, &status)
-		if status.FeatureLevel != 1 || !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
+		if status.FeatureLevel != old || !slices.ContainsFunc(status.Warnings, func(w fleet.Warning) bool {
 			return w.Code == "QuorumHostBehind" && strings.HasPrefix(w.Message, "quorum member n2 ")
 		}) {
-			t.Errorf("status: feature level %d, warnings %+v; want 1 and that n2 is behind", status.FeatureLevel, status.Warnings)
+			t.Errorf("status: feature level %d, warnings %+v; want %d and that n2 is behind", status.FeatureLevel, status.Warnings, old)
 		}
 		c.Close()
 
 		upgrade("n2")
-		time.Sleep(2 * time.Second) // wait for the cached levels to expire
-		if err := propose(); err != nil {
-			t.Errorf("with all upgraded: %v, want success", err)
-		}
+		time.Sleep(time.Minute)
 		if got := level(); got != entry.MaxLevel {
 			t.Errorf("feature level %d, want %d", got, entry.MaxLevel)
 		}
 
 		// From now on, a host with an older release cannot become a voter.
-		f.Levels["n4"] = 1
+		f.Levels["n4"] = old
 		f.Crash("n4")
 		f.Start("n4")
 		f.AwaitReady("n4")
 		c = f.Client()
 		defer c.Close()
-		err = c.Call(t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: f.Nodes["n4"].ID()}, nil)
+		err := c.Call(t.Context(), "GetCandidate", fleet.GetCandidateRequest{InstanceId: f.Nodes["n4"].ID()}, nil)
 		if fleet.KindOf(err) != fleet.Conflict || !strings.Contains(err.Error(), "n4") {
 			t.Errorf("a candidate of an older release: %v, want a conflict that names it", err)
 		}

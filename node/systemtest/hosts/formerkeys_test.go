@@ -7,10 +7,10 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/voterplan"
 	"fleet/node/sim"
-	"fleet/raftfsm/entry"
 )
 
 // makeEligible adds one host to an odd number of voters, so that it stores the log without a vote.
@@ -32,10 +32,10 @@ func replicates(f *sim.Fleet, name string) bool {
 // must not accept it, because a peer in Raft can rewrite the fleet's state.
 func TestFormerQuorumKeyOfAnEligibleHost(t *testing.T) {
 	t.Parallel()
-	for name, levelAtFirst := range map[string]uint32{"added by this release": entry.MaxLevel, "added by 0.5.0": entry.Level8 - 1} {
+	for name, recordsKey := range map[string]bool{"added by this release": true, "added by 0.5.0": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := sim.NewWith(t, 1, 1, sim.Options{Levels: map[string]uint32{"n1": levelAtFirst}})
+				f := sim.New(t, 1, 1)
 				defer f.StopAll()
 				c := f.Client()
 				defer c.Close()
@@ -54,13 +54,11 @@ func TestFormerQuorumKeyOfAnEligibleHost(t *testing.T) {
 				})
 				makeEligible(f, c, "n2")
 
-				if levelAtFirst < entry.MaxLevel {
+				if !recordsKey {
+					testcheck.NoError(t, f.Nodes["n1"].RaftMember().Raft.AddNonvoter(t.Context(), f.ID("n2"), fleet.PublicKey{}))
 					f.Crash("n1")
-					delete(f.Levels, "n1")
 					f.Start("n1")
-					f.Await(time.Minute, "the level rises", func() bool {
-						return f.Nodes["n1"].StateMachine().Store().Features() == entry.MaxLevel
-					})
+					f.AwaitReady("n1")
 				}
 
 				if err := callVoter(); err == nil {

@@ -13,7 +13,6 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 // A fleet that is nearly full warns. It admits hosts up to the limit and refuses the next one at once,
@@ -25,7 +24,6 @@ func TestJoinAFullFleet(t *testing.T) {
 		defer f.StopAll()
 		voter, dial := f.Nodes["n1"], f.Hosts["n2"].DialContext
 		store := voter.Voter().Store()
-		f.Await(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.Level5 })
 		if ws := voter.LocalStatus().Warnings; includesCode(ws, "FleetSize") {
 			t.Errorf("a fleet of two warns of %+v, want no FleetSize", ws)
 		}

@@ -15,16 +15,15 @@ import (
 	"fleet/node/spec/liveness"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 // beat is the longest time between two scheduled heartbeats, and their delivery.
 const beat = liveness.HeartbeatInterval*6/5 + 2*time.Second
 
 // newQuietFleet returns three voters and three agents that behave like a fleet of 6,000 hosts.
-func newQuietFleet(t *testing.T, levels map[string]uint32) *sim.Fleet {
+func newQuietFleet(t *testing.T) *sim.Fleet {
 	t.Helper()
-	f := sim.NewWith(t, 3, 3, sim.Options{Levels: levels, Configure: func(_ string, c *node.Config) { c.Simulation.HostsPerBeat = 1 }})
+	f := sim.NewWith(t, 3, 3, sim.Options{Configure: func(_ string, c *node.Config) { c.Simulation.HostsPerBeat = 1 }})
 	time.Sleep(time.Minute)
 	return f
 }
@@ -75,18 +74,17 @@ func countBeats(f *sim.Fleet) (rounds int) {
 func TestQuietHosts(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	run := func(name string, levels map[string]uint32, test func(*testing.T, *sim.Fleet)) {
+	run := func(name string, test func(*testing.T, *sim.Fleet)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newQuietFleet(t, levels)
+				f := newQuietFleet(t)
 				defer f.StopAll()
 				test(t, f)
 			})
 		})
 	}
-	older := map[string]uint32{"n1": entry.Level6 - 1, "n2": entry.Level6 - 1, "n3": entry.Level6 - 1}
 
-	run("an idle host keeps its connections and omits heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
+	run("an idle host keeps its connections and omits heartbeats", func(t *testing.T, f *sim.Fleet) {
 		links := func() (all []rpc.Link) {
 			for _, v := range f.Nodes["n4"].Voters() {
 				all = append(all, f.Nodes["n4"].RPC().Uplink(v))
@@ -113,13 +111,7 @@ func TestQuietHosts(t *testing.T) {
 		expectQuickCommand(f, "a command", 2*sim.RunTime)
 	})
 
-	run("with older voters, no heartbeat is omitted", older, func(t *testing.T, f *sim.Fleet) {
-		if rounds := countBeats(f); rounds < 16 {
-			t.Errorf("%d rounds of heartbeats in five minutes, want about 20", rounds)
-		}
-	})
-
-	run("while a voter is down, a host omits heartbeats and keeps warning", nil, func(t *testing.T, f *sim.Fleet) {
+	run("while a voter is down, a host omits heartbeats and keeps warning", func(t *testing.T, f *sim.Fleet) {
 		n := f.Nodes["n4"]
 		follower := n.Beats.Regular()[1]
 		f.Net.Isolate(f.Hosts[n.FleetView.DisplayName(follower)])
@@ -137,7 +129,7 @@ func TestQuietHosts(t *testing.T) {
 		f.Await(2*beat, "n4 returns to the voter", func() bool { return slices.Contains(n.Beats.Regular(), follower) })
 	})
 
-	run("news arrives within one interval", nil, func(t *testing.T, f *sim.Fleet) {
+	run("news arrives within one interval", func(t *testing.T, f *sim.Fleet) {
 		n := f.Nodes["n4"]
 		awaitExcuse(f, "n4")
 		c, removed := f.Client(), f.ID("n6")
@@ -161,7 +153,7 @@ func TestQuietHosts(t *testing.T) {
 		f.Await(beat+5*time.Second, "n4 learns of the new leader", func() bool { return n.Leader() == next })
 	})
 
-	run("new gossip keys and a new trust.json end an excuse", nil, func(t *testing.T, f *sim.Fleet) {
+	run("new gossip keys and a new trust.json end an excuse", func(t *testing.T, f *sim.Fleet) {
 		n, c := f.Nodes["n4"], f.Client()
 		defer c.Close()
 		awaitExcuse(f, "n4")
@@ -178,7 +170,7 @@ func TestQuietHosts(t *testing.T) {
 		})
 	})
 
-	run("a lost host goes offline as soon as with heartbeats", nil, func(t *testing.T, f *sim.Fleet) {
+	run("a lost host goes offline as soon as with heartbeats", func(t *testing.T, f *sim.Fleet) {
 		for name, lose := range map[string]func(string){"n4": f.Crash, "n5": func(name string) { f.Net.Isolate(f.Hosts[name]) }} {
 			id := f.ID(name)
 			awaitExcuse(f, name)

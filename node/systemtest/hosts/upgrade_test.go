@@ -431,7 +431,7 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 
 	t.Run("the only voter", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": 1}})
+			f := sim.NewWith(t, 1, 0, sim.Options{Levels: map[string]uint32{"n1": entry.MinLevel}})
 			defer f.StopAll()
 			f.Crash("n1")
 			delete(f.Levels, "n1")
@@ -451,7 +451,7 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 
 	t.Run("the last of three", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := sim.NewWith(t, 3, 0, sim.Options{Levels: map[string]uint32{"n1": 1, "n2": 1, "n3": 1}})
+			f := sim.NewWith(t, 3, 0, sim.Options{Levels: map[string]uint32{"n1": entry.MinLevel, "n2": entry.MinLevel, "n3": entry.MinLevel}})
 			defer f.StopAll()
 			for _, name := range []string{"n3", "n2", "n1"} {
 				f.Crash(name)
@@ -464,8 +464,8 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 			}
 
 			time.Sleep(time.Minute)
-			if got := level(f, "n1"); got != entry.BaseLevel {
-				t.Errorf("level %d while the upgrade of n3 can still be rolled back, want %d", got, entry.BaseLevel)
+			if got := level(f, "n1"); got != entry.MinLevel {
+				t.Errorf("level %d while the upgrade of n3 can still be rolled back, want %d", got, entry.MinLevel)
 			}
 
 			f.Nodes["n3"].Upgrades.Unconfirmed.Store(false)

@@ -21,7 +21,6 @@ import (
 	"fleet/node/operator/folders"
 	"fleet/node/sim"
 	"fleet/node/system/process"
-	"fleet/raftfsm/entry"
 )
 
 const (
@@ -118,13 +117,6 @@ func (y *year) applyCommit(args []string) error {
 	leader := y.Leader()
 	if leader == "" {
 		return errSkipped
-	}
-	level := y.Nodes[leader].StateMachine().Store().Features()
-	if level < entry.Level7 {
-		return errSkipped // apply would warn that it is not atomic
-	}
-	if level < entry.Level8 && strings.Contains(edits, "label") {
-		return errSkipped // the voters cannot yet keep the earlier labels
 	}
 
 	base := y.lastCommit()
