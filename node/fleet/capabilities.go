@@ -59,21 +59,27 @@ func (c Capability) UpgradeReason() string {
 	if c.Known() {
 		purpose = capabilities[c.position()].purpose
 	}
-	return "the host needs an upgrade for " + purpose + compat.MarkerNote(string(c))
+	return "the host needs an upgrade for " + purpose
 }
 
-// A CapabilitySet is what a host advertises in its heartbeats. Releases before 0.6.0 leave it empty.
+// A CapabilitySet is what a host advertises in its heartbeats.
 type CapabilitySet uint64
 
 // OwnCapabilities returns the set of this release.
 func OwnCapabilities() CapabilitySet { return 1<<len(capabilities) - 1 }
 
-// Lacks reports whether a host is known not to have a capability. version is that of its agent.
-func (s CapabilitySet) Lacks(c Capability, version string) bool {
-	switch {
-	case s == 0:
-		return !compat.Supports(version, string(c))
-	case !c.Known():
+// TooOld reports whether a host runs a release before 0.6.0. It can be upgraded, and nothing else.
+func (s CapabilitySet) TooOld() bool { return s == 0 }
+
+// WarnHostTooOld is the code of the warning that voters add to the heartbeats of such a host.
+const WarnHostTooOld = "HostTooOld"
+
+// ReasonHostTooOld is why such a host gets no command, and why its state is unknown.
+const ReasonHostTooOld = "the host runs a release before 0.6.0, and can only be upgraded: fleet upgrade --help"
+
+// Lacks reports whether a host is known not to have a capability.
+func (s CapabilitySet) Lacks(c Capability) bool {
+	if !c.Known() {
 		return false // the host may be newer than this voter
 	}
 	return s&(1<<c.position()) == 0
@@ -95,8 +101,7 @@ func NeededCapabilities(parameters map[string][]string) (needs []Capability) {
 	return needs
 }
 
-// RequireCapability adds a capability to those that a command needs. It must be one that release 0.5.0
-// lacks, because that release refuses every command with NeedsParameter.
+// RequireCapability adds a capability to those that a command needs.
 func RequireCapability(parameters map[string][]string, c Capability) {
 	if names := parameters[NeedsParameter]; !slices.Contains(names, string(c)) {
 		parameters[NeedsParameter] = append(slices.Clip(names), string(c))

@@ -136,14 +136,14 @@ func (d *Delivery) silence(node fleet.NodeID) (silence time.Duration, connected 
 // agentOf describes a host's agent as of its last heartbeat to this voter.
 func (d *Delivery) agentOf(node fleet.NodeID) (agent dispatch.Agent, known bool) {
 	if node == d.cfg.Self.ID() {
-		return dispatch.Agent{Version: d.cfg.Version, Capabilities: fleet.OwnCapabilities(), Current: true}, true
+		return dispatch.Agent{Capabilities: fleet.OwnCapabilities(), Current: true}, true
 	}
 	seen, known := d.cfg.Seen.Get(node)
 
 	// An upgraded agent opens a new connection, possibly before its first heartbeat arrives.
-	age, connected := d.connectionAge(node)
-	heardOnThisConnection := connected && d.cfg.Now().Sub(seen.LastSeen) <= age
-	return dispatch.Agent{Version: seen.Version, Capabilities: seen.Capabilities, Current: heardOnThisConnection}, known
+	connectedFor, connected := d.connectionAge(node)
+	age := d.cfg.Now().Sub(seen.LastSeen)
+	return dispatch.Agent{Capabilities: seen.Capabilities, Current: connected && age <= connectedFor, Age: age}, known
 }
 
 // tree returns this leader's relay tree configuration.

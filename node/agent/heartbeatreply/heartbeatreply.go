@@ -92,6 +92,11 @@ func (r *Responder) Respond(
 		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
 		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
 	}
+	if req.Capabilities.TooOld() {
+		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
+		req.Warnings = append(req.Warnings[:keep], fleet.WarnHostTooOld)
+		req.Assignments = nil // so the response does not ask it to fetch a list
+	}
 
 	r.cfg.Seen.Record(peer.Node, presence.Seen{
 		LastSeen:     now,

@@ -76,8 +76,8 @@ func (e *evidence) unavailableReason(id fleet.NodeID) string {
 	switch {
 	case e.liveness.Ping(id) != fleet.PingOnline:
 		return "the host is offline"
-	case !e.liveness.Seen[id].Associations:
-		return "the agent needs an upgrade"
+	case e.liveness.Seen[id].TooOld():
+		return fleet.ReasonHostTooOld
 	}
 	return ""
 }

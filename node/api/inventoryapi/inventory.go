@@ -47,6 +47,7 @@ func (h *Handlers) buildQuestion(ctx context.Context, c *apicall.Call, store *st
 		Scope:                 visible,
 		Caller:                c.Caller.SlotHolder(),
 		Online:                func(id fleet.NodeID) bool { return liveness.Ping(id) == fleet.PingOnline },
+		TooOld:                func(id fleet.NodeID) bool { return liveness.Seen[id].TooOld() },
 		Associations:          func(each func(*inventorydb.AssociationState)) error { return h.Associations(ctx, c.Scope, each) },
 		Advisories:            func(r advisory.Release) (*advisory.Data, string) { return h.Advisories.Data(ctx, store, r) },
 	}, nil

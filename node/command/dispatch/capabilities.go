@@ -1,7 +1,7 @@
 package dispatch
 
-// This file keeps a command from being sent to hosts that lack a capability that it needs. If the leader
-// is not sure, it sends the command, and such a host refuses it.
+// This file keeps a command from being sent to hosts that are too old for it. If the leader is not sure,
+// it sends the command, and a host that lacks a capability refuses it.
 
 import (
 	"context"
@@ -9,15 +9,15 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
-	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
+	"fleet/node/protocol/upgradeorder"
+	"fleet/node/spec/liveness"
 )
 
 // Agent is what a host has said about its software.
 type Agent struct {
-	Version      string
 	Capabilities fleet.CapabilitySet
-	Current      bool // the host is connected, and has not been restarted since
+	Current      bool          // the host is connected, and has not been restarted since
+	Age          time.Duration // of its last heartbeat
 }
 
 func (d *Dispatcher) agentOf(node fleet.NodeID) (agent Agent, known bool) {
@@ -27,21 +27,23 @@ func (d *Dispatcher) agentOf(node fleet.NodeID) (agent Agent, known bool) {
 	return d.cfg.Agent(node)
 }
 
-// isCapable reports whether a host had a capability when it was last heard.
-func (d *Dispatcher) isCapable(node fleet.NodeID, c fleet.Capability) bool {
+// whyOutdated returns why a host is too old for a command, or "".
+func (d *Dispatcher) whyOutdated(node fleet.NodeID, c *fleet.Command, needs []fleet.Capability, now time.Time) string {
 	agent, known := d.agentOf(node)
-	return known && !agent.Capabilities.Lacks(c, agent.Version)
-}
-
-// missingCapability returns the first of needs that a host certainly lacks, or "".
-func (d *Dispatcher) missingCapability(node fleet.NodeID, needs []fleet.Capability) fleet.Capability {
-	agent, known := d.agentOf(node)
-	if !known || !agent.Current {
+	if !known {
 		return ""
 	}
+
+	// Every host sends its heartbeats to the leader, but it may have stopped sending them to a follower
+	// long ago, and been upgraded since.
+	isLastHeartbeat := agent.Age <= now.Sub(d.since)+liveness.HeartbeatInterval
+	if agent.Capabilities.TooOld() && isLastHeartbeat && c.DocumentName != upgradeorder.Document {
+		return fleet.ReasonHostTooOld
+	}
+
 	for _, need := range needs {
-		if agent.Capabilities.Lacks(need, agent.Version) {
-			return need
+		if agent.Current && agent.Capabilities.Lacks(need) {
+			return need.UpgradeReason()
 		}
 	}
 	return ""
@@ -57,20 +59,14 @@ func neededCapabilities(c *fleet.Command) []fleet.Capability {
 }
 
 // refuseOutdated ends the command on those of the ready targets that are too old for it, and returns the others.
-func (l *deliveryLoop) refuseOutdated(ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
-	if len(ready) == 0 || store.Features() < entry.Level8 {
-		return ready
-	}
+func (l *deliveryLoop) refuseOutdated(ctx context.Context, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
 	if l.needs == nil {
 		l.needs = new(neededCapabilities(c))
 	}
-	if len(*l.needs) == 0 {
-		return ready
-	}
 
 	for _, index := range ready {
-		missing := l.d.missingCapability(c.Targets[index], *l.needs)
-		if missing == "" || l.host(index).accepted || l.d.recordOutdated(ctx, c, index, missing) != nil {
+		reason := l.d.whyOutdated(c.Targets[index], c, *l.needs, now)
+		if reason == "" || l.host(index).accepted || l.d.recordOutdated(ctx, c, index, reason) != nil {
 			others = append(others, index)
 			continue
 		}
@@ -79,9 +75,9 @@ func (l *deliveryLoop) refuseOutdated(ctx context.Context, store *state.Store, c
 	return others
 }
 
-// recordOutdated queues the result of a host that lacks a capability.
-func (d *Dispatcher) recordOutdated(ctx context.Context, c *fleet.Command, index uint32, missing fleet.Capability) error {
+// recordOutdated queues the result of a host that is too old for a command.
+func (d *Dispatcher) recordOutdated(ctx context.Context, c *fleet.Command, index uint32, reason string) error {
 	row := fleet.Invocation{Index: index, State: fleet.Undeliverable, Code: -1}
-	row.Reason, row.ReasonCodes = missing.UpgradeReason(), []fleet.ReasonCode{fleet.HostTooOld}
+	row.Reason, row.ReasonCodes = reason, []fleet.ReasonCode{fleet.HostTooOld}
 	return d.coll.add(ctx, item{command: c.ID, attempt: c.Attempt, row: row})
 }

@@ -309,8 +309,6 @@ func Accept(store *state.Store, c *fleet.Command, node fleet.NodeID, result, det
 		return none, fleet.Errorf(fleet.Invalid, "a host cannot report state %s", r.State)
 	case len(detail) > 0 && fleet.Sum(detail) != r.Detail:
 		return none, fleet.Errorf(fleet.Denied, "result details do not match the signed digest")
-	case (r.ReasonCodes != nil || r.PatchRemark != nil) && store.Features() < entry.Level8:
-		return none, fleet.Errorf(fleet.Conflict, "reason codes require release 0.6.0 on all voters")
 	}
 
 	row := fleet.Invocation{

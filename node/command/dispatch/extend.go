@@ -182,7 +182,7 @@ func (o outcome) wasSentDirectly() bool {
 
 // notAttempted returns the pending targets that are online, and that this leader never got to.
 func (l *deliveryLoop) notAttempted(store *state.Store, c *fleet.Command) (indexes []uint32) {
-	if store.Features() < entry.Level7 || c.Count(fleet.Pending) == 0 || l.d.cfg.Connected == nil {
+	if c.Count(fleet.Pending) == 0 || l.d.cfg.Connected == nil {
 		return nil
 	}
 

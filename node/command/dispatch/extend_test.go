@@ -27,8 +27,7 @@ type punctualHosts struct {
 // reasonLateOrder is the reason of a punctual host's refusal.
 const reasonLateOrder = "late order"
 
-func newPunctualHosts(w *world, level uint32) *punctualHosts {
-	w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: level})
+func newPunctualHosts(w *world) *punctualHosts {
 	return &punctualHosts{w: w, connects: map[int]time.Duration{}, stalls: map[int]time.Duration{}}
 }
 
@@ -116,20 +115,18 @@ func (w *world) wantEndings(d *Dispatcher, c *fleet.Command, want endings) {
 func TestLateLeader(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
-		level       uint32
 		concurrency string
 		elected     time.Duration
 		want        endings
 	}{
-		{"just before the deadline", entry.Level7, "100%", 59 * time.Second, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
-		{"after the deadline", entry.Level7, "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
-		{"with rate control", entry.Level7, "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
-		{"after the limit", entry.Level7, "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 2, fleet.ReasonNotDelivered: 2}},
-		{"after the limit, with rate control", entry.Level7, "1", 6 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
-		{"with older voters", entry.Level7 - 1, "100%", 3 * time.Minute, endings{fleet.ReasonNotDelivered: 4}},
+		{"just before the deadline", "100%", 59 * time.Second, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the deadline", "100%", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"with rate control", "1", 3 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the limit", "100%", 5 * time.Minute, endings{fleet.ReasonNotAttempted: 2, fleet.ReasonNotDelivered: 2}},
+		{"after the limit, with rate control", "1", 6 * time.Minute, endings{ranInTime: 2, fleet.ReasonNotDelivered: 2}},
 	} {
 		simulate(t, tc.name, 4, func(_ *testing.T, w *world) {
-			hosts := newPunctualHosts(w, tc.level)
+			hosts := newPunctualHosts(w)
 			hosts.latency = 5 * time.Second
 			hosts.connects[1] = 58 * time.Second // just in time
 			hosts.connects[2] = 61 * time.Second // just too late
@@ -145,7 +142,7 @@ func TestLateLeader(t *testing.T) {
 // A voter that was cut off at the deadline cannot tell which hosts were online, so it blames none.
 func TestLeaderThatWasCutOffAtTheDeadline(t *testing.T) {
 	simulate(t, "only its own host was connected", 3, func(_ *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		hosts.connects[1] = 2 * time.Minute
 		hosts.connects[2] = 2 * time.Minute
 
@@ -166,7 +163,7 @@ func TestBusyLeader(t *testing.T) {
 		{"a short timeout", 30, endings{ranInTime: 4, reasonLateOrder: 1, fleet.ReasonNotAttempted: 15}},
 	} {
 		simulate(t, tc.name, 20, func(_ *testing.T, w *world) {
-			hosts := newPunctualHosts(w, entry.Level7)
+			hosts := newPunctualHosts(w)
 			hosts.latency = 7 * time.Second
 			d := hosts.leader()
 			d.slots = make(chan struct{}, 1)
@@ -180,7 +177,7 @@ func TestBusyLeader(t *testing.T) {
 // Under rate control, deliveries continue for as long as they make progress.
 func TestSlowDeliveryUnderRateControl(t *testing.T) {
 	simulate(t, "overloaded hosts answer over nine minutes", 10, func(_ *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		for i := range 10 {
 			hosts.stalls[i] = time.Duration(i) * time.Minute
 		}
@@ -189,7 +186,7 @@ func TestSlowDeliveryUnderRateControl(t *testing.T) {
 	})
 
 	simulate(t, "a host that is connected but never answers", 10, func(t *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		hosts.stalls[3] = 24 * time.Hour
 		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.MaxConcurrency = "1" })
 		w.wantEndings(hosts.leader(), c, endings{ranInTime: 9, fleet.ReasonNotDelivered: 1})
@@ -203,7 +200,7 @@ func TestSlowDeliveryUnderRateControl(t *testing.T) {
 // A relay's failure says nothing about the host, so it does not count as an attempt.
 func TestFailedRelayIsNoAttempt(t *testing.T) {
 	simulate(t, "", 4, func(_ *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		d := hosts.leader()
 		d.slots = make(chan struct{}) // the leader never has time for a direct delivery
 		d.cfg.Tree = &TreeConfig{
@@ -236,7 +233,7 @@ func TestOnlyTheLeadersDelayExtends(t *testing.T) {
 	} {
 		simulate(t, tc.name, 1, func(t *testing.T, w *world) {
 			cfg := w.config()
-			cfg.Connected = newPunctualHosts(w, entry.Level7).connected
+			cfg.Connected = newPunctualHosts(w).connected
 			tc.change(&cfg)
 
 			c := w.send(1)
@@ -262,12 +259,12 @@ func (w *world) releasedAndAbandoned() *fleet.Command {
 // A new leader renews a release that its predecessor never sent, but only for a host that was online.
 func TestReleaseRenewal(t *testing.T) {
 	simulate(t, "an online host starts", 2, func(_ *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		w.wantEndings(hosts.leader(), w.releasedAndAbandoned(), endings{ranInTime: 2})
 	})
 
 	simulate(t, "a host that was offline does not", 2, func(_ *testing.T, w *world) {
-		hosts := newPunctualHosts(w, entry.Level7)
+		hosts := newPunctualHosts(w)
 		c := w.releasedAndAbandoned()
 		hosts.connects[w.hosts[c.Targets[0]]] = 61 * time.Second
 		w.wantEndings(hosts.leader(), c, endings{ranInTime: 1, reasonLateOrder: 1})
@@ -275,7 +272,7 @@ func TestReleaseRenewal(t *testing.T) {
 
 	simulate(t, "a host that never answers loses its slot", 2, func(_ *testing.T, w *world) {
 		cfg := w.config()
-		cfg.Connected = newPunctualHosts(w, entry.Level7).connected
+		cfg.Connected = newPunctualHosts(w).connected
 		w.wantEndings(New(cfg), w.releasedAndAbandoned(), endings{fleet.ReasonSilentReleased: 2})
 	})
 }

@@ -72,9 +72,7 @@ func (l *deliveryLoop) watchUnanswered(todo *agenda, c *fleet.Command, row *flee
 		h.next = time.Time{}
 	}
 
-	// An older agent would run an interrupted scan again when it returns.
-	staysStopped := row.Released == 0 || l.d.isCapable(node, fleet.CanBeAbandoned)
-	if waited >= giveUpAfter && staysStopped && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && l.d.linkIsDead(node) {
+	if waited >= giveUpAfter && c.MayGiveUp(row, now.Add(-Skew).UnixNano()) && l.d.linkIsDead(node) {
 		todo.offline = append(todo.offline, row.Index)
 	}
 }

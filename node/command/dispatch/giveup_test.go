@@ -18,7 +18,6 @@ type mortalHosts struct {
 
 	diesAt, returnsAt time.Duration // while it is off, its connection stays open and calls time out
 	answersAt         time.Duration // before this, its machine acknowledges packets, but calls time out
-	released          bool          // it runs release 0.5.0
 }
 
 const (
@@ -69,12 +68,6 @@ func (m *mortalHosts) leader(c *fleet.Command) *Dispatcher {
 		}
 		return 0, true
 	}
-	cfg.Agent = func(fleet.NodeID) (Agent, bool) {
-		if m.released {
-			return Agent{Version: "0.5.0"}, true
-		}
-		return Agent{Capabilities: fleet.OwnCapabilities()}, true
-	}
 	cfg.Deliver = func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 		if !ticket.IsStaged(req.Ticket) {
 			return m.answer(ctx, node, &rpc.DeliverResponse{State: rpc.DeliverDone, Result: m.w.result(c, m.w.hosts[node])})
@@ -101,13 +94,11 @@ func TestGivingUp(t *testing.T) {
 	}{
 		{"off from the start", fleet.AbandonOffline, mortalHosts{returnsAt: never}, fleet.ReasonOffline, 16 * s},
 		{"off while it runs", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: never}, fleet.ReasonAbandoned, 41 * s},
-		{"0.5.0 would start again", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: 90 * s, released: true}, ranInTime, 2 * time.Minute},
 		{"off for a moment", fleet.AbandonOffline, mortalHosts{diesAt: 20 * s, returnsAt: 32 * s}, ranInTime, 70 * s},
 		{"slow to answer", fleet.AbandonOffline, mortalHosts{diesAt: never, returnsAt: never, answersAt: 40 * s}, ranInTime, 2 * time.Minute},
 		{"a command that waits", fleet.WaitForOffline, mortalHosts{returnsAt: 55 * s}, ranInTime, 57 * s},
 	} {
 		simulate(t, tc.name, 2, func(t *testing.T, w *world) {
-			w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 			c := w.sendWith(1, func(r *entry.SendCommandV1) { r.OnOffline = tc.onOffline })
 			hosts := tc.host
 			hosts.w = w
@@ -128,7 +119,6 @@ func TestGivingUp(t *testing.T) {
 // A host that dies while it waits for its turn is not released, so it holds up no other host.
 func TestQueuedHostGoesOffline(t *testing.T) {
 	simulate(t, "", 3, func(t *testing.T, w *world) {
-		w.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		c := w.sendWith(1, func(r *entry.SendCommandV1) { r.OnOffline, r.MaxConcurrency = fleet.AbandonOffline, "1" })
 		hosts := &mortalHosts{w: w, diesAt: 10 * time.Second, returnsAt: never}
 		if c.Targets[0] == node(troubledTarget) {

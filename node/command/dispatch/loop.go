@@ -205,7 +205,7 @@ func (l *deliveryLoop) proposeExpiry(ctx context.Context, store *state.Store, c 
 // are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
 func (l *deliveryLoop) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
 	now time.Time, wait time.Duration) (time.Duration, error) {
-	ready = l.refuseOutdated(ctx, store, c, ready, now)
+	ready = l.refuseOutdated(ctx, c, ready, now)
 	waiting := l.stagedTargets(c)
 	if len(ready)+len(waiting) == 0 || l.busy >= maxPerCommand {
 		return wait, nil

@@ -12,7 +12,6 @@ import (
 	"context"
 	"time"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
@@ -29,13 +28,15 @@ func queryIntervalOf(c *fleet.Command) time.Duration {
 
 const reasonLost = "the host accepted the command but lost its record of it, so the result is unknown; the command may have run"
 
-// reportsLost reports whether a host answered a query by saying that it does not know c.
-func (o outcome) reportsLost(c *fleet.Command) bool {
+// reportsLost reports whether a host answered a query by saying that it does not know the command.
+func (d *Dispatcher) reportsLost(node fleet.NodeID, o outcome) bool {
 	if o.kind != orderQuery || fleet.KindOf(o.err) != fleet.NotFound {
 		return false
 	}
 
-	return compat.NamesCommand(o.err.Error(), string(c.ID))
+	// A host that is being upgraded from an old release may not know queries at all.
+	agent, known := d.agentOf(node)
+	return !known || !agent.Capabilities.TooOld()
 }
 
 // recordLost queues the end of an invocation that its host no longer knows. A result that is

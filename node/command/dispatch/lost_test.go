@@ -13,9 +13,9 @@ import (
 // An invocation ends early only if its host says that it does not know the command. Queries are
 // rare, and nothing is delivered twice.
 func TestLostJournal(t *testing.T) {
-	const lost, healthy, offline, notServing = 0, 1, 2, 3
+	const lost, healthy, offline = 0, 1, 2
 
-	simulate(t, "", 4, func(t *testing.T, w *world) {
+	simulate(t, "", 3, func(t *testing.T, w *world) {
 		c := w.sendWith(1, func(req *entry.SendCommandV1) { req.TimeoutSeconds = 3600 })
 		w.host = accepts
 		w.query = func(n int) (*rpc.DeliverResponse, error) {
@@ -24,8 +24,6 @@ func TestLostJournal(t *testing.T) {
 				return nil, fleet.Errorf(fleet.NotFound, "command %s attempt 1 not found on this host", c.ID)
 			case offline:
 				return nil, errors.New("nobody there")
-			case notServing:
-				return nil, fleet.Errorf(fleet.NotFound, "this host does not serve QueryCommand")
 			}
 			return &rpc.DeliverResponse{State: rpc.DeliverAccepted}, nil
 		}
@@ -39,7 +37,7 @@ func TestLostJournal(t *testing.T) {
 		}
 		wantTimes(t, "deliveries", w.delivered(lost), seconds(0))
 
-		for _, n := range []int{healthy, offline, notServing} {
+		for _, n := range []int{healthy, offline} {
 			if got := w.state(c, n); got != fleet.InProgress {
 				t.Errorf("host %d is %s, want InProgress", n, got)
 			}

@@ -106,7 +106,7 @@ func (l *deliveryLoop) recordResponse(ctx context.Context, c *fleet.Command, h *
 
 	// With allocates, and most responses log nothing.
 	log := func() *slog.Logger { return l.d.cfg.Logger.With("command", c.ID, "node", c.Targets[o.index]) }
-	if o.reportsLost(c) {
+	if l.d.reportsLost(c.Targets[o.index], o) {
 		log().Warn("host lost a command that it had accepted")
 		if err := l.d.recordLost(ctx, c, o.index); err != nil {
 			log().Warn("failed to record the lost command", "err", err)

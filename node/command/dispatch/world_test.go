@@ -120,6 +120,7 @@ func newWorld(t testing.TB, n int) *world {
 		GossipKey: bytes.Repeat([]byte{9}, 32),
 	})
 	w.must(&entry.Genesis{Payload: genesis})
+	w.must(&entry.Features{Stamp: now.UnixNano(), Level: entry.MaxLevel})
 
 	txn := w.fsm.Store().Write() // enrollment is not what is tested here
 	for i := range n {

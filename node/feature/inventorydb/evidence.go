@@ -126,6 +126,10 @@ func (q *queryRun) assessHost(
 		if !ok {
 			scan.Problem = "never scanned: run fleet patch scan"
 		}
+		if q.at == nil && q.request.TooOld != nil && q.request.TooOld(n.ID) {
+			scan.Problem, scan.code = fleet.ReasonHostTooOld, fleet.HostTooOld
+		}
+
 		// The data is as old as the older of the report and the scan, and has no time without a scan.
 		if state.Captured == 0 || scan.Captured < state.Captured {
 			state.Captured = scan.Captured

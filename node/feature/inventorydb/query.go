@@ -51,6 +51,7 @@ type Question struct {
 
 	Store  *state.Store
 	Online func(fleet.NodeID) bool // reports whether the host has sent a recent heartbeat
+	TooOld func(fleet.NodeID) bool // reports whether the host can only be upgraded; may be nil
 	Scope  *Scope                  // nil for a caller who may read all hosts
 
 	// Caller is a comparable value that identifies who asks. Waiting callers take turns.

@@ -200,6 +200,11 @@ func (a *Assigner) list(ctx context.Context, store *state.Store, node fleet.Node
 // Answer serves each host its own list and jobs.
 func (a *Assigner) Answer(s *rpc.Server) {
 	rpc.MethodAssignments.Handle(s, func(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.AssignmentsResponse, error) {
+		// An empty list would make the host drop its recording policies.
+		if a.host.Heard(peer.Node).TooOld() {
+			return nil, fleet.Errorf(fleet.Conflict, "%s", fleet.ReasonHostTooOld)
+		}
+
 		store, err := a.host.Read(ctx) // a voter that is behind must not vouch for an old list
 		if err != nil {
 			return nil, err

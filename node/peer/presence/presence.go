@@ -10,6 +10,7 @@ package presence
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -111,6 +112,10 @@ func (t *Table) All() map[fleet.NodeID]Seen {
 	maps.Copy(all, t.rows)
 	return all
 }
+
+// TooOld reports whether the host is known to run a release that can only be upgraded. It asks the
+// warnings, because voters do not exchange the capabilities.
+func (s Seen) TooOld() bool { return slices.Contains(s.Warnings, fleet.WarnHostTooOld) }
 
 // Online reports whether a host sent a heartbeat within lost, or has a live connection to a
 // voter. Gossip is not consulted, because any member could declare a host dead.

@@ -99,6 +99,8 @@ var (
 		"commands and permissions are not affected; check whether {host} is compromised, and if so, remove it: fleet node rm {host}")
 	HostOffline = define("HostOffline", Problem, "A host is offline (only in the full check)",
 		"{host} is offline", "check power and network, then run on the host: fleet doctor")
+	HostTooOld = define(fleet.WarnHostTooOld, Problem, "Hosts run a release that is too old",
+		"these hosts run a release before 0.6.0, and get no commands or associations: {hosts}", "upgrade them: fleet upgrade --help")
 	HostsDropped = define("HostsDropped", Problem, "Standing work has lost hosts",
 		"{type} {name} no longer covers {hosts}: {cause}", "restore the owner's role, change the owner, or narrow the targets of {type} {name}")
 	HostsLeftOut = define("HostsLeftOut", Notice, "Standing work leaves out hosts that match",

@@ -101,7 +101,7 @@ func MoreWork(code string, n int) fleet.Warning {
 // come from a newer release, gets a generic message.
 func OnHosts(code string, hosts ...string) fleet.Warning {
 	w := fleet.Warning{Code: code, Message: fleet.FewOf(hosts) + ": " + code, Remedy: "run fleet status on the host for details"}
-	for _, k := range []Kind{RootKeyOutdated, EmergencyOnOthers} {
+	for _, k := range []Kind{HostTooOld, RootKeyOutdated, EmergencyOnOthers} {
 		if k.Code == code {
 			w = k.With(fleet.FewOf(hosts))
 		}

@@ -76,6 +76,7 @@ func (h *lightHost) beat(ctx context.Context, voter *voter.Voter) {
 	req := &rpc.HeartbeatRequest{
 		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch,
 		ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
+		Capabilities: fleet.OwnCapabilities(),
 	}
 	if resp, err := voter.Responder.Respond(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)

@@ -80,6 +80,7 @@ func (h *lightHost) request(voter fleet.NodeID) *rpc.HeartbeatRequest {
 		Inventory:    &h.inventory,
 		Assignments:  h.Associations.Digest(),
 		Unpacks:      true,
+		Capabilities: fleet.OwnCapabilities(),
 		Regular:      slices.Contains(h.Beats.Regular(), voter),
 	}
 }
