@@ -23,6 +23,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -80,6 +81,7 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 	f.cred = identity.Credential{Fleet: fleetID, Name: "acme", Operator: "root@host1", Key: operator, Addresses: []string{f.addr}}
 	f.write(func(txn *state.Txn) {
 		txn.PutFleet(state.Fleet{ID: fleetID, Name: "acme", Root: root.Public(), RootCertificate: rootDER, Genesis: true})
+		txn.SetFeatures(entry.MaxLevel, 1)
 		txn.PutOperator(&fleet.Operator{Name: f.cred.Operator, Keys: []fleet.PublicKey{operator.Public()}, May: []string{"*"}})
 		txn.PutTrust(newTrust(t, root, f.self, quorumKey.Public()))
 	})

@@ -95,9 +95,11 @@ func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error
 		Limited: who.Limited,
 
 		TimeReset: store.TimeResets().Epoch(),
+		Level:     store.Features(),
 	}
 	if t := store.Trust(); t != nil {
-		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
+		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version+1
+		w.Overstates = true
 	}
 	if s.cfg.Binary != nil {
 		w.Binary = &client.Binary{Platform: upgradeorder.ThisPlatform(), Digest: s.cfg.Binary()}

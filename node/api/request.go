@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/quota"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // wrap adds the behavior common to all operations: authorization, limits, timeouts, logging
@@ -107,6 +108,9 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 		}
 	}
 
+	if err := s.checkClientLevel(c); err != nil {
+		return err
+	}
 	if err := c.Authorize(c.Request.Context()); err != nil {
 		// A denied request counts against the rate limit too. Even over the limit, return the
 		// denial, so that the audit trail records it as one.
@@ -143,6 +147,23 @@ func (s *Server) run(c *apicall.Call, r route) (err error) {
 		}
 	}
 	return r.serve(ctx, c)
+}
+
+// checkClientLevel refuses a client from before the previous release.
+func (s *Server) checkClientLevel(c *apicall.Call) error {
+	// Release 0.6.0 omits its level from most requests; see client.Welcome.Overstates.
+	level, declared := c.DeclaredLevel()
+	if level >= entry.MinLevel || (!declared && c.Op != ops.GetTrust.Operation) {
+		return nil
+	}
+
+	// If the fleet is as old as the client, a newer client would not help.
+	store, err := s.cfg.StateWriter.Read(c.Request.Context(), localRead)
+	if err != nil || store.Features() < entry.MinLevel {
+		return err
+	}
+	return fleet.Errorf(fleet.Denied, "this client is too old: the fleet needs release %s or later", entry.MinRelease).
+		WithHint("upgrade this client to %s, which the voters run", s.cfg.Version)
 }
 
 // readBody sets c.Body.

@@ -32,6 +32,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/spec/warning"
 	"fleet/node/system/process"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 )
 
@@ -332,12 +333,15 @@ func pathExists(path string) bool {
 const readyTimeout = 10 * time.Second
 
 // CheckHealthy returns an error until this host is fully operational again after an upgrade:
-// it knows fleet time and, if it is a quorum member, its log has caught up. voted is whether
-// it was a voter before.
+// it knows fleet time, the fleet is recent enough for this release and, if it is a quorum member,
+// its log has caught up. voted is whether it was a voter before.
 func (sr *Reporter) CheckHealthy(ctx context.Context, voted bool) error {
 	if _, ok := sr.cfg.Clock.FleetTime(); !ok {
 		sr.cfg.Beats.Kick()
 		return errors.New("not enough voters have responded to establish fleet time")
+	}
+	if err := entry.CheckFleetLevel(sr.cfg.View.LastReply().Level); err != nil {
+		return err
 	}
 
 	m := sr.cfg.Voter()

@@ -164,19 +164,24 @@ func (c *Client) sendOnce(ctx context.Context, r request) ([]byte, error) {
 }
 
 func (c *Client) newRequest(ctx context.Context, r request) (*http.Request, error) {
+	req, err := r.httpRequest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.setAuditHeaders(req)
+	return req, nil
+}
+
+func (r request) httpRequest(ctx context.Context) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+r.operation, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
 
 	req.Header.Set("Content-Type", "application/json")
-	c.setAuditHeaders(req)
+	req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	if r.stale {
 		req.Header.Set(ConsistencyHeader, ConsistencyStale)
-	}
-	switch r.operation {
-	case ops.CreateBackup.Name, ops.GetTrust.Name, ops.DescribeDefinitions.Name:
-		req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	}
 	if r.proof != nil {
 		req.Header.Set(ProofHeader, base64.RawURLEncoding.EncodeToString(r.proof))

@@ -37,7 +37,8 @@ const (
 	ConsistencyHeader = "Fleet-Consistency"
 	ConsistencyStale  = "stale"
 
-	// LevelHeader is the newest feature level that a caller of CreateBackup, DescribeDefinitions or GetTrust can read.
+	// LevelHeader is the newest feature level that the caller can read. Release 0.6.0 sends it only
+	// with CreateBackup, DescribeDefinitions and GetTrust.
 	LevelHeader = "Fleet-Feature-Level"
 
 	// DigestHeader is the hex SHA-256 of a binary request body.

@@ -195,6 +195,9 @@ func (c *Client) authenticate(ctx context.Context, conn *transport.Conn, proof [
 	if err := c.verifyVoter(ctx, conn, welcome); err != nil {
 		return nil, err
 	}
+	if err := checkFleetLevel(ctx, conn, welcome); err != nil {
+		return nil, err
+	}
 
 	if answer != nil {
 		early.answer = answer

@@ -51,6 +51,9 @@ func (f dialFailure) fromAgent() bool {
 // precedence over connection failures.
 func (c *Client) combineFailures(failures []dialFailure) error {
 	for _, f := range failures {
+		if fleet.FleetTooOld.In(f.err) {
+			return f.err
+		}
 		if e, ok := errors.AsType[*fleet.Error](f.err); ok && f.rejected() {
 			return c.rejection(e.Kind, failures).WithHint("%s", fleet.HintOf(f.err))
 		}

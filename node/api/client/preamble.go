@@ -53,11 +53,18 @@ type Welcome struct {
 	// Limited is set if the operator's permissions come only from roles.
 	Limited bool `msgpack:"l,omitempty"`
 
-	// Binary is what the host runs, and serves to join scripts. It is nil before 0.5.0.
+	// Binary is what the host runs, and serves to join scripts.
 	Binary *Binary `msgpack:"b,omitempty"`
 
 	// TimeReset is the epoch of the last reset of fleet time, or 0; see identity.NonceAfterReset.
 	TimeReset uint32 `msgpack:"tr,omitempty"`
+
+	// Level is the fleet's feature level in the host's own copy of the state. Release 0.6.0 omits it.
+	Level uint32 `msgpack:"fl,omitempty"`
+
+	// Overstates is set if TrustVersion is one too high. Clients up to 0.6.0 then ask for trust.json, which
+	// is the only request in every session that states their feature level. Delete it with support for 0.6.0.
+	Overstates bool `msgpack:"o,omitempty"`
 }
 
 // Binding returns the channel binding of a TLS connection. Both ends compute it and no third
@@ -104,6 +111,10 @@ func greet(ctx context.Context, conn *transport.Conn, proof []byte, req *http.Re
 			e = e.WithHint("%s", w.Hint)
 		}
 		return nil, nil, e
+	}
+
+	if w.Overstates {
+		w.TrustVersion--
 	}
 
 	if req != nil {

@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // UploadTime is the timeout for uploading a binary to one voter and copying it to a second.
@@ -49,6 +50,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 	}
 	req.ContentLength = size
 	req.Header.Set("Content-Type", "application/octet-stream")
+	req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
 	req.Header.Set(DigestHeader, d.String())
 	c.setAuditHeaders(req)
 

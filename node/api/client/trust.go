@@ -3,9 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"fmt"
-	"net/http"
 	"time"
 
 	"fleet/node/fleet"
@@ -13,7 +10,6 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/transport"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // This file lets the client distinguish current voters from former ones. A quorum certificate
@@ -204,46 +200,9 @@ func (c *Client) adoptIfNewer(root fleet.PublicKey, t *identity.Trust) (adopted 
 	return true
 }
 
-// fetchTrust requests a host's trust.json over an unused connection, which remains usable afterward.
+// fetchTrust requests a host's trust.json over an unused connection.
 func fetchTrust(ctx context.Context, conn *transport.Conn) ([]byte, error) {
-	if deadline, ok := ctx.Deadline(); ok {
-		if err := conn.SetDeadline(deadline); err != nil {
-			return nil, fmt.Errorf("set deadline: %w", err)
-		}
-	}
-	stop := interruptWhenDone(ctx, conn)
-	defer stop()
-
-	body := bytes.NewReader([]byte("{}"))
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://fleet"+PathPrefix+ops.GetTrust.Name, body)
-	if err != nil {
-		return nil, fmt.Errorf("make request: %w", err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set(ConsistencyHeader, ConsistencyStale)
-	req.Header.Set(LevelHeader, fmt.Sprint(entry.MaxLevel))
-
-	if err := req.Write(conn); err != nil {
-		return nil, fmt.Errorf("ask for trust.json: %w", err)
-	}
-	status, b, err := readResponse(conn, req)
-	if err != nil {
-		return nil, fmt.Errorf("ask for trust.json: %w", err)
-	}
-
-	if !stop() {
-		return nil, ctx.Err() // the interruption has begun, so conn is unusable
-	}
-	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return nil, fmt.Errorf("set deadline: %w", err)
-	}
-
-	if status != http.StatusOK {
-		return nil, ParseError(status, b)
-	}
 	var answer fleet.GetTrustResult
-	if err := json.Unmarshal(b, &answer); err != nil {
-		return nil, fmt.Errorf("trust.json of the host: %w", err)
-	}
-	return answer.Trust, nil
+	err := callWhileDialing(ctx, conn, request{operation: ops.GetTrust.Name, stale: true}, &answer)
+	return answer.Trust, err
 }

@@ -260,8 +260,8 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 	case !slices.Contains(f.DataDirs, s.Format):
 		return bad("%s reads data directories of format %s, this host has format %s",
 			f.Version, strings.Join(f.DataDirs, ", "), s.Format)
-	case f.MaxLevel() != 0 && f.MaxLevel() < s.Level:
-		return bad("%s supports feature level %d, so it cannot read this voter's log, which is at level %d", f.Version, f.MaxLevel(), s.Level)
+	case f.FeatureLevel < s.Level:
+		return bad("%s does not support feature level %d, so it cannot read this voter's log", f.Version, s.Level)
 	}
 	return f, nil
 }

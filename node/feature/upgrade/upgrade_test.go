@@ -230,12 +230,12 @@ func TestRefusals(t *testing.T) {
 		{"a voter, and a lower feature level", func(h *host, _ *upgradeorder.Order) {
 			h.level = 9
 			h.facts = strings.Replace(h.facts, `"DataDirs"`, `"FeatureLevel":8,"DataDirs"`, 1)
-		}, "2.0.0 supports feature level 8, so it cannot read this voter's log, which is at level 9"},
+		}, "2.0.0 does not support feature level 9, so it cannot read this voter's log"},
 		{"a voter, and a release that does not report its level", func(h *host, o *upgradeorder.Order) {
 			h.level = 8
 			o.Version = "0.5.0"
 			h.facts = strings.Replace(h.facts, "2.0.0", "0.5.0", 1)
-		}, "0.5.0 supports feature level 7"},
+		}, "0.5.0 does not support feature level 8"},
 		{"exits at once", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("exit code 1") }, "does not start"},
 		{"noexec", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("permission denied") }, "noexec"},
 		{"hangs", func(h *host, _ *upgradeorder.Order) { h.hang = true }, "did not print its version within"},

@@ -184,9 +184,12 @@ func (u *Upgrader) Run(ctx context.Context) error {
 		return err
 	}
 
-	confirmed, stopped := u.confirmOnceHealthy(ctx, self)
-	if stopped {
+	confirmed, err := u.confirmOnceHealthy(ctx, self)
+	if ctx.Err() != nil {
 		return nil
+	}
+	if err != nil {
+		return err
 	}
 	if !confirmed {
 		u.log.Error("the new binary became healthy too late: the upgrade was already rolled back")
@@ -202,21 +205,29 @@ func (u *Upgrader) Run(ctx context.Context) error {
 	return nil
 }
 
-// confirmOnceHealthy repeats confirmIfHealthy until it has a result. stopped is true if ctx ends first.
-func (u *Upgrader) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed, stopped bool) {
-	lastError := ""
+// oldFleetGrace is how long the fleet may seem too old for a new binary. A voter that is still replaying
+// its log reports an earlier feature level.
+const oldFleetGrace = 10 * time.Second
+
+// confirmOnceHealthy repeats confirmIfHealthy until it has a result. It fails if the fleet is too old, which
+// stops the agent: the guard, which is the previous binary, then rolls back and records the agent's last message.
+func (u *Upgrader) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed bool, _ error) {
+	lastError, since := "", time.Now()
 	for {
 		inTime, err := u.confirmIfHealthy(ctx, self)
 		if err == nil {
-			return inTime, false
+			return inTime, nil
 		}
 
 		if msg := err.Error(); msg != lastError {
 			u.log.Info("the new binary is not confirmed yet", "err", err)
-			lastError = msg
+			lastError, since = msg, time.Now()
+		}
+		if fleet.FleetTooOld.In(err) && time.Since(since) >= oldFleetGrace {
+			return false, errors.New(lastError) // without the hint, which would be the last message
 		}
 		if !sleep.For(ctx, confirmPoll) {
-			return false, true
+			return false, context.Cause(ctx)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/system/service"
+	"fleet/raftfsm/entry"
 )
 
 // Binaries are the files of an upgrade, one for each platform.
@@ -77,5 +78,8 @@ func queryVersion(ctx context.Context, path string) (version string, level uint3
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
 		return "", 0, fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
 	}
-	return f.Version, f.MaxLevel(), nil
+	if f.FeatureLevel < entry.MinLevel {
+		return "", 0, fleet.Errorf(fleet.Invalid, "%s is release %s, but a host needs %s or later to work in this fleet", path, f.Version, entry.MinRelease)
+	}
+	return f.Version, f.FeatureLevel, nil
 }

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
@@ -239,14 +238,8 @@ func (h *UpgradedHost) record(ev *fleet.InvocationEvent, progress Progress[Upgra
 	}
 
 	h.Status, h.Reason = ev.StatusDetails, ev.Reason
-	if compat.RejectsLargeBinary(h.Reason) {
-		h.Reason = "this host " + oldLimit
-	}
 	progress.Finished(h)
 }
-
-// oldLimit replaces the error of an older release that rejects a binary for its size.
-const oldLimit = "runs a release that accepts binaries of at most 64 MiB: upgrade it with a smaller binary or a package first"
 
 // deliverTime returns how long the command stays valid. A host that restarts during the
 // upgrade can report its result until then.
@@ -270,9 +263,6 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 		path := u.binaries.Paths[p.Digest]
 		open := func() (io.ReadCloser, error) { return os.Open(path) }
 		if err := api.PutProgram(ctx, p.Digest, p.Size, open); err != nil {
-			if compat.RejectsLargeBinary(err.Error()) {
-				err = fleet.Errorf(fleet.TooLarge, "a voter %s", oldLimit)
-			}
 			return "", fmt.Errorf("upload %s to the voters: %w", path, err)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"os"
 
 	"fleet/node/fleet"
-	"fleet/node/system/service"
 )
 
 // modulePath is the main module in the build info of every fleet binary.
@@ -133,22 +132,5 @@ type Facts struct {
 	Platform string   `json:"Platform"`
 	DataDirs []string `json:"DataDirs"` // formats of the data directory that it reads
 
-	FeatureLevel uint32 `json:"FeatureLevel,omitempty"` // the highest that it supports; see MaxLevel
-}
-
-// MaxLevel returns the highest feature level that the binary supports, or 0 if that is unknown.
-//
-// Releases up to 0.5.0 do not report it. Those before 0.4.0 have a commit as their version, and count as 0.4.0.
-func (f Facts) MaxLevel() uint32 {
-	const levelOf040, levelOf050 = 6, 7
-	after040, _ := service.NewerVersion(f.Version, "0.4.0")
-	after050, _ := service.NewerVersion(f.Version, "0.5.0")
-
-	switch {
-	case f.FeatureLevel != 0 || after050:
-		return f.FeatureLevel
-	case after040:
-		return levelOf050
-	}
-	return levelOf040
+	FeatureLevel uint32 `json:"FeatureLevel,omitempty"` // the highest that it supports; 0 before release 0.6.0
 }
