@@ -54,7 +54,6 @@ func (n *Node) hostParts() []part.Named {
 		Table:     n.inventory.Table,
 		Parameter: n.paramEndpoint.Parameter,
 		NoteRead:  n.associations.NoteRead,
-		Level:     func() uint32 { return n.fleetView.LastReply().Level },
 	}
 
 	parts := []part.Named{

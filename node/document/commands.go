@@ -80,7 +80,7 @@ func (r *resolver) resolveCommand(s *Step, input string, v any) (any, error) {
 		return pasted, nil
 	}
 
-	places, _, requote := bourne.requote(script+"\n", m)
+	places, requote := bourne.requote(script+"\n", m)
 	if requote != nil {
 		script = requote.Replace(script)
 	}

@@ -93,7 +93,6 @@ type Step struct {
 
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings
-	requoted error    // see RefuseRequoted
 
 	itemTexts map[string]itemText // set by Resolve if the step repeats; by input
 

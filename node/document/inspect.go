@@ -3,12 +3,13 @@ package document
 // This file predicts what a command does to a host, and whether a check leaves the host unchanged.
 //
 // A check is a dry run, which a caller requests with the parameter Check. Each step must honor it:
-//   - A resource step, such as fleet:file, has the input check. If the author omits it, hosts of
-//     release 0.4.0 or later can take it from Check (see resolver.impliesCheck). Older hosts cannot.
+//   - A resource step, such as fleet:file, has the input check. If the author omits it, hosts take
+//     it from Check (see resolver.impliesCheck).
 //   - A script is assumed to honor Check if it refers to it.
 //   - A step that runs another document must pass Check on.
 //
 // Release 0.4.0 added the resources and inputs that are called recent below, and 0.5.0 the late ones.
+// The distinction decides how stored documents resolve, and which markers voters add to a command.
 
 import (
 	"fmt"
@@ -40,7 +41,7 @@ type Inspection struct {
 
 	// These are set only if the caller sets the parameter Check to true.
 	Unchecked []Finding // steps that can change any host
-	Implied   []Finding // steps that can change hosts older than 0.4.0, because they have no check input
+	Implied   []Finding // steps that take the input check from Check, which needs the marker CheckNeedsUpgrade
 }
 
 // Inspect examines the steps of a command whose parameters Bind has returned.
@@ -126,11 +127,11 @@ func (x *Inspection) walk(call invocation, find Find) {
 			x.ChecksPackage = true
 		}
 
-		// Resolve has added an input that the author omitted. An older host would not.
+		// Resolve has added an input that the author omitted.
 		checkImplied := unresolved.Inputs["check"] == nil && s.Inputs["check"] != nil && !s.hasLateCheckMode()
 		switch {
 		case checkImplied:
-			x.Implied = append(x.Implied, Finding{s.missingCheckWarning(), call.name})
+			x.Implied = append(x.Implied, Finding{s.spot.warning("step %s takes the input check from Check", s.Name), call.name})
 		case s.canChangeHost(seesCheck):
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoredCheckWarning(receivesCheck), call.name})
 			x.Claims = append(x.Claims, s.itemClaims(stepPlatforms)...)

@@ -156,7 +156,7 @@ func (d *Document) lintScript(scriptAt spot, script any, sh shell, warn, advise 
 
 	// A place describes why a variable is unsafe at a placeholder, and is "" if it is safe.
 	warned := map[string]bool{}
-	places, _, _ := sh.requote(strings.Join(texts, "\n")+"\n", marks)
+	places, _ := sh.requote(strings.Join(texts, "\n")+"\n", marks)
 	for i, place := range places {
 		if name := marks.names[i]; place != "" && !warned[name] {
 			warned[name] = true

@@ -197,6 +197,25 @@ func TestCheckBesideAScript(t *testing.T) {
 	}
 }
 
+// A resource that omits the input check gets a warning only if it cannot take the input from Check.
+func TestOmittedCheckInput(t *testing.T) {
+	for name, c := range map[string]struct {
+		first    string
+		warnings int
+	}{
+		"no step uses Check":         {"fleet:file {path: /f}", 0},
+		"another step has the input": {"fleet:file {path: /f, check: '{{ Check }}'}", 0},
+		"Check has another meaning":  {"aws:runShellScript {runCommand: ['test {{ Check }}']}", 1},
+	} {
+		_, problems := Read(append(lintDocument(c.first), "- {name: t, action: 'fleet:file', inputs: {path: /g}}"...))
+
+		problems = slices.DeleteFunc(problems, func(p Problem) bool { return !strings.Contains(p.Text, "Check") })
+		if len(problems) != c.warnings {
+			t.Errorf("%s: got %v, want %d warnings about Check", name, problems, c.warnings)
+		}
+	}
+}
+
 func TestKeyOptions(t *testing.T) {
 	for options, valid := range map[string]bool{
 		"": true, "restrict,pty": true, `No-X11-Forwarding,command="echo \"a, b\"",from="10.0.0.1"`: true,
@@ -214,7 +233,7 @@ func TestKeyOptions(t *testing.T) {
 func TestMistakesBetweenSteps(t *testing.T) {
 	const first = "fleet:block {path: /f, block: a, reload: app, onFailure: exit, check: '{{ Check }}'}"
 	for second, want := range map[string]string{
-		"'fleet:file', inputs: {path: /g}":                       "ignores Check",
+		"'fleet:file', inputs: {path: /g, check: false}":         "can change the host during a check",
 		"'fleet:line', inputs: {path: /etc/app/f.conf, line: b}": "does not reload",
 		"'fleet:line', inputs: {path: /etc/app/f.pem, line: b}":  "does not reload",
 		"'fleet:block', inputs: {path: /f, block: b}":            "overwrite each other",

@@ -21,38 +21,38 @@ import (
 // singleQuotedSyntax matches the only character that is special in single quotes.
 var singleQuotedSyntax = regexp.MustCompile("'")
 
-// requote returns the places of a script's placeholders after and before requoting, and the
-// replacer that the caller must apply to the script. If there is nothing to requote, or if any
-// requoted value could be executed, the two lists are the same and the replacer is nil.
-func (sh shell) requote(script string, m *marks) (after, before []string, _ *strings.Replacer) {
+// requote returns the places of a script's placeholders after requoting, and the replacer that the
+// caller must apply to the script. If there is nothing to requote, or if any requoted value could be
+// executed, the places are those as written and the replacer is nil.
+func (sh shell) requote(script string, m *marks) (places []string, _ *strings.Replacer) {
 	// sh.places also collects the candidates, through requoteBourne or requotePowerShell. Keep the
 	// list as it is now, because the second call can add to it.
-	before = sh.places(script, m)
+	before := sh.places(script, m)
 	candidates := m.quoted
 	if len(candidates) == 0 {
-		return before, before, nil
+		return before, nil
 	}
 
 	replacer := strings.NewReplacer(m.requotes...)
 	rewritten := replacer.Replace(script)
-	after = sh.places(rewritten, m)
+	after := sh.places(rewritten, m)
 	isUnsafe := func(i int) bool { return after[i] != "" }
 	if slices.ContainsFunc(candidates, isUnsafe) {
-		return before, before, nil
+		return before, nil
 	}
 
 	// Also apply the stricter check for untrusted values, which follows them through variables.
-	// Hosts and voters of release 0.4.0 must resolve the same script, so the tracking cannot change.
+	// Stored documents must keep resolving to the same script, so the tracking cannot change.
 	data := &scriptData{marks: m, untrusted: candidates, tracking: TrackDirect}
 	if data.check(rewritten, sh.isPowerShell) != nil {
-		return before, before, nil
+		return before, nil
 	}
 
 	// m.syntax lists the special characters where the author put the reference, not where it is now.
 	for _, i := range candidates {
 		m.syntax[i] = singleQuotedSyntax
 	}
-	return after, before, replacer
+	return after, replacer
 }
 
 // addRequote records that replacing the text from with to puts placeholder i in double quotes.
@@ -112,18 +112,4 @@ func (m *marks) requotePowerShell(script string, from, to int) {
 	m.each(text, func(i int) {
 		m.addRequote(i, "'"+text+"'", `"`+text+`"`)
 	})
-}
-
-// RefuseRequoted returns the error with which releases before 0.4.0 reject a value in single
-// quotes, or nil if a command has no such value.
-func RefuseRequoted(d *Document, parameters map[string][]string) error {
-	for _, platform := range platforms {
-		steps, _ := StepsOf(d, parameters, platform, anyAction) // Bind has reported any error
-		for _, s := range steps {
-			if s.requoted != nil {
-				return s.requoted
-			}
-		}
-	}
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
 
@@ -33,9 +32,7 @@ func TestSingleQuotes(t *testing.T) {
 			if got, err := cmd.Output(); err != nil || string(got) != strings.ReplaceAll(want, "@", value) {
 				t.Errorf("%q with %q printed %q, %v", resolved, value, got, err)
 			}
-			testcheck.Error(t, RefuseRequoted(d, parameters), fleet.Invalid, "in single quotes")
 		}
-		testcheck.NoError(t, RefuseRequoted(d, map[string][]string{"p": {"ops"}}))
 	}
 }
 

@@ -10,15 +10,15 @@ import (
 	"fleet/node/fleet"
 )
 
-// A QuotedValue is a reference whose value a step gets as text, and release 0.5.0 would run as code.
+// A QuotedValue is a reference whose value has shell syntax, which a step gets as text.
 type QuotedValue struct {
 	Step string
 	Name string // as referenced: a parameter of the document, or ssm:NAME
 }
 
-// String describes the difference. It does not include the value.
+// String returns a warning. It does not include the value.
 func (q QuotedValue) String() string {
-	return fmt.Sprintf("step %s: the value of {{ %s }} contains shell syntax. It is passed as text, and hosts before 0.6.0 reject it", q.Step, q.Name)
+	return fmt.Sprintf("step %s: the value of {{ %s }} contains shell syntax, and is passed as text", q.Step, q.Name)
 }
 
 func (r *resolver) noteQuoted(s *Step, names ...string) {

@@ -129,7 +129,6 @@ type resolver struct {
 
 	findErr  error    // first lookup error in resolver.storedListElements
 	warnings []string // about the current step
-	requoted error    // see Step.requoted
 }
 
 func (r *resolver) export(parameter string) {
@@ -167,9 +166,7 @@ func (r *resolver) resolveStep(s Step) (Step, error) {
 
 	// Move what insertVariables has collected to this step, so that the next one starts empty.
 	out.warnings = r.warnings
-	out.requoted = r.requoted
 	r.warnings = nil
-	r.requoted = nil
 
 	if s.Repeats() {
 		out.itemTexts = s.splitItemTexts(r.resolveText)

@@ -105,17 +105,13 @@ func (r *resolver) insertVariables(s *Step, lines []any, marks *marks, sh shell)
 
 	// A shell does not expand variables in single quotes. Where that is safe, requote moves the
 	// placeholder to double quotes, which changes its place.
-	places, placesAsWritten, requote := sh.requote(script, marks)
+	places, requote := sh.requote(script, marks)
 
 	variables := make([]string, 0, 2*len(marks.names)) // pairs of a placeholder and its variable
 	for i, name := range marks.names {
 		value := asText(r.values[name])
 		if !allowsVariable(places[i], value) {
 			return r.unsafeValueError(s, name, places[i], sh)
-		}
-		// If only requoting made the place safe, keep the error that older releases return for it.
-		if places[i] != placesAsWritten[i] && r.requoted == nil {
-			r.requoted = r.unsafeValueError(s, name, placesAsWritten[i], sh)
 		}
 
 		// SSM would paste the value, and the shell would interpret its quotes or $. Warn about

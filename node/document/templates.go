@@ -74,15 +74,7 @@ func isAlphanumeric(b byte) bool {
 // TemplateReads returns the parameters and secrets that a command's templates can read with the
 // function param, as hosttemplate.ParameterReads does for one template.
 func TemplateReads(d *Document, parameters map[string][]string) ([]string, error) {
-	return templateReads(templatesOf(d, parameters))
-}
-
-// OldTemplateReads is TemplateReads as voters compute it below feature level 8.
-func OldTemplateReads(d *Document, parameters map[string][]string) ([]string, error) {
-	return templateReads(oldTemplatesOf(d, parameters))
-}
-
-func templateReads(texts []string, err error) ([]string, error) {
+	texts, err := templatesOf(d, parameters)
 	if err != nil {
 		return nil, err
 	}
@@ -97,15 +89,7 @@ func templateReads(texts []string, err error) ([]string, error) {
 
 // HostSelectors returns the sorted arguments with which a command's templates call the function hosts.
 func HostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.Selector, error) {
-	return hostSelectors(templatesOf(d, parameters))
-}
-
-// OldHostSelectors is HostSelectors as voters compute it below feature level 8.
-func OldHostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.Selector, error) {
-	return hostSelectors(oldTemplatesOf(d, parameters))
-}
-
-func hostSelectors(texts []string, err error) ([]hosttemplate.Selector, error) {
+	texts, err := templatesOf(d, parameters)
 	if err != nil {
 		return nil, err
 	}
@@ -116,12 +100,6 @@ func hostSelectors(texts []string, err error) ([]hosttemplate.Selector, error) {
 	}
 	slices.SortFunc(selectors, slices.Compare)
 	return slices.CompactFunc(selectors, slices.Equal), nil
-}
-
-// oldTemplatesOf is templatesOf without the templates that release 0.5.0 cannot parse.
-func oldTemplatesOf(d *Document, parameters map[string][]string) ([]string, error) {
-	texts, err := templatesOf(d, parameters)
-	return slices.DeleteFunc(texts, hosttemplate.UsesNewFunctions), err
 }
 
 // templatesOf returns the templates that a command renders on any platform.

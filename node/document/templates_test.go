@@ -55,22 +55,16 @@ func TestTemplateReads(t *testing.T) {
 	}
 }
 
-// A template calls default, which release 0.5.0 cannot parse. Below feature level 8, voters must see
-// as little of it as that release does.
+// Voters see what a template reads, even if it calls default.
 func TestTemplateWithDefault(t *testing.T) {
 	d := templateDocument(t, `{{ param "/port" | default 80 }}{{ range hosts "role=app" }}{{ end }}`)
 	parameters := map[string][]string{"Text": {"x"}}
 
 	reads, readsErr := TemplateReads(d, parameters)
-	oldReads, oldReadsErr := OldTemplateReads(d, parameters)
 	selectors, selectorsErr := HostSelectors(d, parameters)
-	oldSelectors, oldSelectorsErr := OldHostSelectors(d, parameters)
-	testcheck.NoError(t, errors.Join(readsErr, oldReadsErr, selectorsErr, oldSelectorsErr))
+	testcheck.NoError(t, errors.Join(readsErr, selectorsErr))
 
 	if len(reads) != 1 || len(selectors) != 1 {
 		t.Errorf("got %q and %q, want one parameter and one list of hosts", reads, selectors)
-	}
-	if len(oldReads) != 0 || len(oldSelectors) != 0 {
-		t.Errorf("below the level, got %q and %q, want nothing", oldReads, oldSelectors)
 	}
 }

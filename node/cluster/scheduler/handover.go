@@ -37,16 +37,14 @@ const (
 // must put next into the log. It calls commit even if they do not sign, and returns the executions that
 // the change therefore ends.
 func (s *Scheduler) HandOver(ctx context.Context, next *identity.Trust, commit func() error) (lost []*state.Execution, _ error) {
-	if s.host.FSM().Store().Features() >= entry.Level8 {
-		signing, cancel := context.WithTimeout(ctx, handOverTime)
-		defer cancel()
+	signing, cancel := context.WithTimeout(ctx, handOverTime)
+	defer cancel()
 
-		resume, err := s.endorseAll(signing, next)
-		if err == nil {
-			defer resume()
-		} else {
-			s.host.Log("scheduler").Warn("the future voters did not sign all running executions", "err", err)
-		}
+	resume, err := s.endorseAll(signing, next)
+	if err == nil {
+		defer resume()
+	} else {
+		s.host.Log("scheduler").Warn("the future voters did not sign all running executions", "err", err)
 	}
 
 	lost = endedBy(s.host.FSM().Store().Snapshot(), next)

@@ -8,14 +8,12 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
-	"fleet/raftfsm/entry"
 )
 
 // The future voter does not answer while a rollout is running. The change is committed anyway after a bounded
 // time, and the rollout is reported as lost.
 func TestHandOverDoesNotBlockTheChange(t *testing.T) {
 	simulate(t, func(t *testing.T, v *voter, s *Scheduler) {
-		v.apply(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.Level8})
 		v.define(fleet.AssociationType, association)
 		lead(t, s, time.Second)
 		v.client = new(rpctest.Net).Client(t, identity.Peer{Node: self, Role: fleet.RoleQuorum})

@@ -73,7 +73,6 @@ type hostFindings struct {
 	previous *state.Execution // that association's last rollout, or nil
 
 	skipped    map[fleet.NodeID]bool
-	doubtful   map[uint32]bool
 	anyOffline bool // a host was skipped that may still come online
 }
 
@@ -106,27 +105,12 @@ func (f *hostFindings) isStillGone(id fleet.NodeID) bool {
 	return f.hosts.seen(id).LastSeen.Before(time.Unix(0, f.previous.Started))
 }
 
-// isDoubtful implements engine.Input.Doubtful. It reports whether a host's patch result may be wrong
-// although it is a success. key identifies that result within the execution.
-func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
-	if doubtful, asked := f.doubtful[key]; asked {
-		return doubtful
-	}
-
-	doubtful := f.hosts.doubtful(c, row)
-	f.doubtful[key] = doubtful
-	if doubtful {
-		f.req.Doubtful = append(f.req.Doubtful, key)
-	}
-	return doubtful
-}
-
 // output implements engine.Input.Output. If the output is unavailable and the job has been failing
 // for outputPatience, it declares the output lost, so that the run does not wait forever.
 func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 	output, err := readStdout(ctx, f.hosts.host, c, row)
 	if fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
-		// This list also tells the other voters about lost output, whose keys are in a separate range.
+		// Tell the other voters, so that they derive the same record.
 		f.req.Doubtful = append(f.req.Doubtful, key)
 		return nil, engine.ErrOutputLost
 	}

@@ -37,7 +37,7 @@ func readStdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Inv
 				runbook.MaxOutput>>10)
 		}
 
-		part, err := readStream(ctx, host, c.Targets[row.Index], stream, int64(stream.Stored))
+		part, err := readStream(ctx, host, c.Targets[row.Index], stream)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Unavailable, "%w", err)
 		}
@@ -46,7 +46,7 @@ func readStdout(ctx context.Context, host Host, c *fleet.Command, row *fleet.Inv
 	return output, nil
 }
 
-func readStream(ctx context.Context, host Host, id fleet.NodeID, stream *runcmd.StreamDetail, limit int64) ([]byte, error) {
+func readStream(ctx context.Context, host Host, id fleet.NodeID, stream *runcmd.StreamDetail) ([]byte, error) {
 	if stream.Blob.IsZero() {
 		return stream.Inline, nil
 	}
@@ -55,5 +55,5 @@ func readStream(ctx context.Context, host Host, id fleet.NodeID, stream *runcmd.
 		return nil, err
 	}
 	defer r.Close()
-	return bounded.Read(r, limit)
+	return bounded.Read(r, int64(stream.Stored))
 }

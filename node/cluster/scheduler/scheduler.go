@@ -45,7 +45,6 @@ type Host interface {
 
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	LostAfter() time.Duration // time without a heartbeat after which a host is offline
-	Version() string
 	Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error)
 	Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error)
 	Log(component string) *slog.Logger
@@ -237,7 +236,6 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		obstacle: o,
 		rollout:  j.association != "" || continuesRollout,
 		skipped:  map[fleet.NodeID]bool{},
-		doubtful: map[uint32]bool{},
 	}
 	if continuesRollout {
 		findings.previous = store.Rollouts(row.Name).Last
@@ -245,9 +243,8 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		findings.previous = store.Rollouts(j.association).Last
 	}
 	e, err := s.derive(ctx, store, req, engine.Input{
-		Like:     s.leaderLike(ctx, store.View, req, hosts, o),
-		Offline:  findings.isSkipped,
-		Doubtful: findings.isDoubtful,
+		Like:    s.leaderLike(ctx, store.View, req, hosts, o),
+		Offline: findings.isSkipped,
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 			return findings.output(ctx, key, c, row)
 		},

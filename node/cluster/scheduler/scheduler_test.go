@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/command/cosign"
 	"fleet/node/command/engine"
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -106,7 +105,7 @@ func simulate(t *testing.T, test func(*testing.T, *voter, *Scheduler)) {
 			Operator: fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{key("ada").Public()}, May: []string{"*"}, Created: now.UnixNano()},
 			Node:     fleet.Node{ID: self, Name: "host", Key: key("host").Public(), Address: "10.0.0.1:7790", AddressEpoch: uint32(now.Unix()), Enrolled: now.UnixNano()},
 		})})
-		v.apply(&entry.Features{Stamp: now.UnixNano(), Level: entry.Level5})
+		v.apply(&entry.Features{Stamp: now.UnixNano(), Level: entry.MinLevel})
 		v.define(fleet.WindowType, hourly)
 		test(t, v, New(v, nil))
 	})
@@ -256,25 +255,4 @@ func TestLeaderNeedsASecondSignatureOfTheSameRecord(t *testing.T) {
 			t.Errorf("%s record: got %d signatures, %v; want success %t", record, len(e.Signatures), err, want)
 		}
 	}
-}
-
-// Reading the output of thousands of hosts would take longer than a record stays fresh.
-func TestOnlyTheOldestAgentsAreDoubted(t *testing.T) {
-	simulate(t, func(t *testing.T, v *voter, _ *Scheduler) {
-		c := &fleet.Command{Targets: []fleet.NodeID{self, "unknown"}}
-		hosts := &hostView{host: withoutDetails{v}, ctx: t.Context()}
-		for i, want := range []bool{false, true} {
-			if got := hosts.doubtful(c, &fleet.Invocation{Index: uint32(i)}); got != want {
-				t.Errorf("%s is doubtful: %t, want %t", c.Targets[i], got, want)
-			}
-		}
-	})
-}
-
-type withoutDetails struct{ *voter }
-
-func (withoutDetails) Version() string { return "newer" }
-
-func (withoutDetails) Detail(context.Context, *fleet.Command, *fleet.Invocation) (*runcmd.Detail, error) {
-	return nil, errors.New("lost")
 }

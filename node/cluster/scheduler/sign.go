@@ -86,7 +86,7 @@ func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) engi
 	return engine.Input{
 		Like:     s.voterLike(ctx, req),
 		Offline:  func(id fleet.NodeID) bool { return offline[id] },
-		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool { return doubtful[key] },
+		Doubtful: doubtful,
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 			if doubtful[key] {
 				return nil, engine.ErrOutputLost

@@ -238,7 +238,7 @@ func (r *runbookRun) pollApproval(i int, s *runbook.Step) {
 // names no digest can be warned if it has changed. If this update of the execution has an effect,
 // such as a label change, that may alter the subject, so the next update stores the digest instead.
 func (r *anyRun) recordSubjectDigest() {
-	if r.effect != nil || r.Features() < entry.Level6 {
+	if r.effect != nil {
 		return
 	}
 	step, approvers := raftfsm.Awaited(r.View, &r.e)

@@ -55,7 +55,6 @@ func (w *world) approveRollout() *textTrail {
 
 func TestTrailDescribesApprovedRole(t *testing.T) {
 	w := newWorld(t)
-	w.raiseLevel()
 	w.approveRollout().want(t,
 		`"ApprovalAccess":"root on role=db"`,
 		`"ApprovalReason":"restore","ApprovalRequester":"bob","ApprovalRole":"dba"`,
@@ -64,7 +63,6 @@ func TestTrailDescribesApprovedRole(t *testing.T) {
 
 func TestTrailDescribesApprovedStep(t *testing.T) {
 	w := newWorld(t)
-	w.raiseLevel()
 	w.operator("eve")
 	w.runbook("ada", approve("eve"), shell("deploy", "a", "true"))
 
@@ -72,15 +70,4 @@ func TestTrailDescribesApprovedStep(t *testing.T) {
 	w.fsm.SetTrail(trail)
 	w.approve("eve")
 	trail.want(t, `"ApprovalRequester":"ada","ApprovalRunbook":"r"`, `"ApprovedBy":"eve"`)
-}
-
-func TestTrailOfLevel6HasNoApprovalDetails(t *testing.T) {
-	w := newWorld(t)
-	w.guard()
-	trail := w.approveRollout()
-
-	trail.want(t, `"Action":"SendCommand"`)
-	if text := trail.String(); strings.Contains(text, fleet.DetailApprovalID) {
-		t.Errorf("released voters derive other lines:\n%s", text)
-	}
 }

@@ -3,13 +3,11 @@ package engine
 // To bind a task is to resolve its document and parameters into a request, and to check that the
 // execution's owner may send it. The result does not depend on the hosts; command.go adds those.
 // Pseudo parameters are placeholders that a maintenance window fills in, such as the ID of its run.
-//
-// Voters on different releases must compute the same request. So newer behavior depends on
-// r.Features(), the feature level that all of them support.
 
 import (
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
@@ -42,14 +40,6 @@ func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, er
 	task, err := r.withSources(task)
 	if err != nil {
 		return nil, err
-	}
-	if r.Features() < entry.Level8 { // all voters must derive the same record
-		if err := commandbuild.RejectNewBaseline(task); err != nil {
-			return nil, err
-		}
-		if task, err = commandbuild.WithReleasedDocuments(task); err != nil {
-			return nil, err
-		}
 	}
 	req, err := commandbuild.Task(commandbuild.StoreFunc(r.findReadableDefinition), task, pseudo)
 	if err != nil {
@@ -118,46 +108,32 @@ func (r *run) bindDocument(b *bound) (err error) {
 	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
 		return window.InField("Parameters", err)
 	}
-	if r.Features() < entry.Level6 {
-		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
-			return window.InField("Document", err)
-		}
-	}
 
 	b.installs, err = commandbuild.Installs(b.document, req.Parameters)
 	if err != nil {
 		return window.InField("Parameters", err)
 	}
-	if b.installs && r.association != nil {
-		if err := r.checkInstalls(); err != nil {
-			return window.InField("Parameters", err)
-		}
+	if b.installs && r.association != nil && !r.isAssociationInstall() {
+		return window.InField("Parameters", association.ErrNestedInstall)
 	}
 
-	if r.Features() >= entry.Level8 {
-		req.Parameters, err = document.MarkQuoting(b.document, req.Parameters)
-		if err != nil {
-			return window.InField("Parameters", err)
-		}
+	req.Parameters, err = document.MarkQuoting(b.document, req.Parameters)
+	if err != nil {
+		return window.InField("Parameters", err)
 	}
 
-	r.markDryRun(b)
+	b.markDryRun()
 	return nil
 }
 
-// markDryRun adds parameters to a dry run that make agents refuse it if they would change the host.
-func (r *run) markDryRun(b *bound) {
+// markDryRun adds the markers of a dry run. Every host that may run the command ignores them, but
+// voters of release 0.6.0 add them, and all voters must derive the same request.
+func (b *bound) markDryRun() {
 	req := b.req
-
-	// Release 0.3.0 makes real changes during a check (a dry run) if a step has no input "check" of its
-	// own. Mark such a command as needing a newer agent.
-	checkOnly := r.Features() >= entry.Level6 && document.AsksForCheck(req.Parameters)
-	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
+	if document.AsksForCheck(req.Parameters) && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
 	}
-	if r.Features() >= entry.Level7 {
-		req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
-	}
+	req.Parameters = document.MarkPackageCheck(b.document, req.Parameters)
 }
 
 // findReadableDefinition reads a definition that the owner may read.

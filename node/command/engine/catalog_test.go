@@ -17,6 +17,7 @@ import (
 // Voters of different releases must derive the same bytes, or hosts adopt no list during an upgrade.
 func TestGoldenAssociation(t *testing.T) {
 	w := newWorld(t)
+	w.setLevel(entry.MinLevel)
 	a := w.nested()
 	a.RunAs, a.ComplianceSeverity, a.Schedule, a.ScheduleTimezone = "app", "HIGH", "cron(0 2 * * ? *)", "UTC"
 	w.offline = "c"

@@ -18,14 +18,14 @@ func (w *world) forceStop() {
 // it.
 func TestCleanupSteps(t *testing.T) {
 	steps := []string{
-		shell("deploy", "a", "true", "onFailure: 'step:undo'", "onCancel: 'step:undo'", "isEnd: true"),
+		shell("deploy", "a", "true", "onFailure: 'step:undo'", "onCancel: 'step:undo'"),
 		shell("undo", "a", "true", "isCleanup: true"),
 		shell("start", "a", "true", "isCleanup: true"),
 		shell("more", "b", "true"),
 	}
 	const call = "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}" // without its closing brace
 
-	atRunbookLevel(t, map[string]func(*world){
+	scenarios(t, map[string]func(*world){
 		"a stop lets a rollback finish": func(w *world) {
 			w.runbook("ada", steps...)
 			w.report(fleet.Failed, "a")
@@ -34,7 +34,7 @@ func TestCleanupSteps(t *testing.T) {
 			w.tick(time.Hour)
 			w.succeed()
 			w.succeed()
-			w.want("Cancelled: deploy[a] Failed, undo[a] Success, start[a] Success", "stopped by ada; step deploy")
+			w.want("Failed: deploy[a] Failed, undo[a] Success, start[a] Success", "stopped by ada; step deploy")
 		},
 		"the limit of onCancel does not apply": func(w *world) {
 			w.runbook("ada", steps...)
@@ -92,7 +92,7 @@ func TestCleanupSteps(t *testing.T) {
 			w.stopRun()
 			w.succeed()
 			w.succeed()
-			w.at(fleet.ChildID(w.run, 0, 0)).want("Cancelled: deploy[a] Failed, undo[a] Success, start[a] Success")
+			w.at(fleet.ChildID(w.run, 0, 0)).want("Failed: deploy[a] Failed, undo[a] Success, start[a] Success")
 		},
 		"only force reaches the child of a cleanup step": func(w *world) {
 			w.define("ada", fleet.RunbookType, "child", book(shell("one", "a", "true"), shell("two", "a", "true")))

@@ -6,9 +6,6 @@ package engine
 // get the first step. The other hosts follow in one step, or in several ("rounds") if they do not fit
 // in one command. For each step, the task is first bound: its document and parameters are resolved,
 // and checked against the owner's permissions. Then the hosts are chosen, and the command is encoded.
-//
-// Voters on different releases must compute the same bytes. So newer behavior depends on r.Features(),
-// the feature level that all of them support.
 
 import (
 	"fmt"
@@ -107,8 +104,7 @@ func (r *taskRun) markRollout(b *bound, forCanaries bool) {
 	if r.association == nil {
 		return
 	}
-	mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
-	mark.Canary = forCanaries && r.Features() >= entry.Level8
+	mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision, Canary: forCanaries}
 	b.req.Parameters[document.Association] = mark.Values()
 }
 
@@ -141,20 +137,10 @@ func (r *taskRun) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]
 		return nil, err
 	}
 	r.noteLeftOut(targets, b.need)
+
 	hosts := r.untargetedHosts(task, b.need)
-
-	// Without rounds, the hosts must fit in one command. An association can omit the excess, because
-	// hosts apply it by themselves later. They never do that for a patch installation.
-	hasRounds := r.Features() >= entry.Level6
-	if !hasRounds && r.association != nil && !b.installs {
-		hosts = r.asAssociation().rolloutHosts(task, b, hosts, first)
-	}
-
-	switch {
-	case first && len(hosts) == 0:
+	if first && len(hosts) == 0 {
 		return nil, errNoHosts
-	case !hasRounds && len(hosts) > r.maxHosts():
-		return nil, r.checkCount(hosts)
 	}
 	return hosts, nil
 }

@@ -5,14 +5,12 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // continuing returns a world, and an association that another system last ran some time ago.
 func continuing(t *testing.T, schedule string, ago time.Duration) (*world, desired) {
 	w := newWorld(t)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, w.stamp()) })
 	lastRun := w.now.Add(-ago).UTC().Format(time.RFC3339)
 	return w, desired{Schedule: schedule, Mode: fleet.ModeSSM, ContinueFrom: lastRun}
 }

@@ -6,7 +6,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 )
 
 // maxStepDestinations is below the limit for a command, and above what SSM's limits add up to.
@@ -14,9 +13,6 @@ const maxStepDestinations = 2048 // bytes
 
 // stepDestinations returns the bucket and topic of a runbook's step as a command stores them, or "".
 func (r *runbookRun) stepDestinations(s *runbook.Step) (string, error) {
-	if r.Features() < entry.Level7 {
-		return "", nil
-	}
 	fields, err := r.book.Destinations(s, r.scope)
 	if err != nil {
 		return "", err

@@ -21,7 +21,6 @@ func TestStepDestinations(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.raiseLevel()
 			inputs := "inputs: {OutputS3KeyPrefix: runs, OutputS3BucketName: '" + tt.bucket + "', "
 			step := strings.Replace(shell("run", "a", "true"), "inputs: {", inputs, 1)
 			w.define("ada", fleet.RunbookType, "r", book(parameters, step))

@@ -18,9 +18,6 @@ func Calendar(v state.View, version *fleet.DefinitionVersion) (*fleet.Window, *w
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := CheckSchedule(v, w.Schedule); err != nil {
-		return w, nil, err
-	}
 	calendar, err := window.CalendarOf(w, window.Since(version.Attributes, version.Stamp))
 	return w, calendar, err
 }

@@ -5,13 +5,9 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
-	"fleet/node/spec/runbook"
 	"fleet/raftfsm/entry"
 )
-
-func latest(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
 
 func runOn(targets string) string {
 	return "{name: run, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, Parameters: {commands: [id]}, " + targets + "}}"
@@ -32,7 +28,6 @@ func TestEC2InRunbooks(t *testing.T) {
 	const runOnFound = `InstanceIds: '{{ find.found }}'`
 	scenarios(t, map[string]func(*world){
 		"filters select hosts": func(w *world) {
-			latest(w)
 			w.offline = "b"
 			const runningWebHosts = "Filters: [{Name: 'tag:role', Values: ['w*']}, {Name: instance-state-name, Values: [running]}]"
 			w.runbook("ada", findStep(runningWebHosts, "InstanceId"), runOn(runOnFound))
@@ -40,7 +35,6 @@ func TestEC2InRunbooks(t *testing.T) {
 			w.want("Success: find[] Success, run[a] Success")
 		},
 		"what a host reports does not": func(w *world) {
-			latest(w)
 			for _, step := range []string{
 				findStep("InstanceIds: [a]", "PrivateDnsName"),
 				findStep("Filters: [{Name: private-dns-name, Values: [a]}]", "InstanceId"),
@@ -51,7 +45,6 @@ func TestEC2InRunbooks(t *testing.T) {
 			}
 		},
 		"roles apply": func(w *world) {
-			latest(w)
 			w.role("web", onLabel("web", policy.Read, policy.SendCommand, policy.AddTags))
 			w.role("starter", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.DefineRunbook, policy.SignalExecution}}}})
 			w.operator("wes", "web", "starter")
@@ -74,13 +67,11 @@ func TestEC2InRunbooks(t *testing.T) {
 			w.want("Failed: run[] Failed", "saved target db does not exist, or is outside the roles of wes")
 		},
 		"createTags labels each host": func(w *world) {
-			latest(w)
 			w.runbook("ada", tagStep("[a, c]"), runOn("Targets: [{Key: 'tag:Cost Center', Values: ['7']}]"))
 			w.succeed()
 			w.want("Success: tag[] Success, run[ac] Success")
 		},
 		"resource groups": func(w *world) {
-			latest(w)
 			const group = "Targets: [{Key: 'resource-groups:Name', Values: [g]}, " +
 				"{Key: 'resource-groups:ResourceTypeFilters', Values: ['AWS::EC2::Instance']}]"
 			w.saveTarget(entry.PutTargetV1{
@@ -96,13 +87,8 @@ func TestEC2InRunbooks(t *testing.T) {
 				w.want("Failed: run[] Failed")
 			}
 		},
-		"older voters get the errors that they derive": func(w *world) {
-			step := runOn("Targets: [{Key: instanceids, Values: [a]}]")
-			w.runbook("ada", step)
-			w.want("Failed: run[] Failed", `invalid key "instanceids": expected InstanceIds, tag:KEY, or tag-key with one value`)
-
-			latest(w)
-			w.runbook("ada", step)
+		"InstanceIds in lowercase": func(w *world) {
+			w.runbook("ada", runOn("Targets: [{Key: instanceids, Values: [a]}]"))
 			w.succeed()
 			w.want("Success: run[a] Success")
 		},
@@ -111,25 +97,4 @@ func TestEC2InRunbooks(t *testing.T) {
 
 func (w *world) saveTarget(req entry.PutTargetV1) {
 	w.must(&entry.PutTarget{Authority: w.signed("ada", "PutTarget", req)})
-}
-
-// A runbook that uses one of these forms is marked as Extended, so that it waits for all voters to be
-// upgraded.
-func TestRunbooksThatOlderVotersReject(t *testing.T) {
-	for step, want := range map[string]bool{
-		tagStep("[a]"): true,
-		findStep("InstanceIds: [a]", "InstanceId"):                          true,
-		labelStep("AddTagsToResource", "a", "Tags: [{Key: a b, Value: c}]"): true,
-		runOn("Targets: [{Key: instanceids, Values: [a]}]"):                 true,
-		runOn("Targets: [{Key: tag-key, Values: ['team:owner']}]"):          true,
-		runOn("Targets: [{Key: ResourceGroup, Values: [g]}]"):               true,
-		runOn("Targets: [{Key: 'tag:Patch Group', Values: [g]}]"):           false,
-		labelStep("AddTagsToResource", "a", "Tags: [{Key: a, Value: c}]"):   false,
-	} {
-		rb, err := runbook.Parse([]byte(book(step)))
-		testcheck.NoError(t, err)
-		if rb.Extended != want {
-			t.Errorf("%s: Extended is %t, want %t", step, rb.Extended, want)
-		}
-	}
 }

@@ -78,11 +78,11 @@ func (r *runbookRun) labelChange(request any) (req labelChange, hosts []fleet.No
 	// later as an invalid label key.
 	for i, t := range req.Tags {
 		if tagkey.CheckSettable(t.Key) == nil {
-			req.Tags[i].Key = r.labelKey(t.Key)
+			req.Tags[i].Key = tagkey.Either(t.Key)
 		}
 	}
 	for i, key := range req.TagKeys {
-		req.TagKeys[i] = r.labelKey(key)
+		req.TagKeys[i] = tagkey.Either(key)
 	}
 
 	if req.ResourceIDs == nil {

@@ -20,7 +20,6 @@ func TestLeaderCannotForgeTheEffectOfARun(t *testing.T) {
 		"unsigned": func(e *entry.Derive) { e.Effect.Attestation.Signatures = nil },
 	} {
 		w := newFleet(t)
-		w.raiseLevel()
 		w.define("ada", fleet.RunbookType, "r", book(putStep("Name: /app/v, Value: signed")))
 		w.signal("ada", w.startSignal("r", fleet.RunbookInput{}))
 		record := w.signedRecord(Input{Execution: w.run})

@@ -5,9 +5,13 @@
 // ("derive") the same record and sign it.
 //
 // The package is therefore pure: voters with the same state and the same Input produce the same
-// bytes, also across releases (TestGolden). The leader supplies the Input. A voter checks its times
-// against its own clocks; the rest of it can only hold hosts back, fail them, explain a missed run
-// or give a runbook a host's PingStatus.
+// bytes. The leader supplies the Input. A voter checks its times against its own clocks; the rest
+// of it can only hold hosts back, fail them, explain a missed run or give a runbook a host's
+// PingStatus.
+//
+// Voters of this release and the previous one must also agree (TestGolden). A change to a record, a
+// command or a stored error text therefore applies only from this release's feature level, which
+// state.View.Features reports.
 package engine
 
 import (
@@ -47,10 +51,9 @@ type Input struct {
 	Eligible []fleet.NodeID // hosts that store the log without voting; roles treat them as voters
 	Obstacle string         // why the leader's earlier attempts failed
 
-	// Doubtful reports whether a patch command may have failed despite reporting success, for
-	// example because of stale package lists. The key identifies the invocation within the
-	// execution.
-	Doubtful func(key uint32, c *fleet.Command, row *fleet.Invocation) bool
+	// Doubtful has the keys of successful patch results that count as failures. Only a leader of release
+	// 0.6.0 names any, such as when it has neither a heartbeat nor the output of a host.
+	Doubtful map[uint32]bool
 
 	// Output returns the standard output that a host signed for. An error other than ErrOutputLost,
 	// or of kind TooLarge, postpones the derivation.
@@ -147,7 +150,7 @@ func (r *anyRun) nextEntry(before []byte) (*entry.Derive, error) {
 // repeatRecord returns an entry that changes nothing in an execution but its Sequence. There is none for a
 // record that is not endorsed, because new signatures would make a forged one count.
 func (r *run) repeatRecord(row *state.Execution) *entry.Derive {
-	if r.Features() < entry.Level8 || !r.Endorsed(row) {
+	if !r.Endorsed(row) {
 		return nil
 	}
 	r.e = row.Execution
@@ -264,13 +267,5 @@ func (r *run) freezeReason() string {
 // skipForFreeze ends an execution that a change freeze covers.
 func (r *windowRun) skipForFreeze() {
 	r.setFinalStatus(fleet.ExecutionSkipped, r.freezeReason())
-	r.e.ReasonCode = r.storedCode(fleet.RunFrozen)
-}
-
-// storedCode returns a code for the record, or "" while some voters would not store it.
-func (r *run) storedCode(code fleet.ReasonCode) fleet.ReasonCode {
-	if r.Features() < entry.Level8 {
-		return ""
-	}
-	return code
+	r.e.ReasonCode = fleet.RunFrozen
 }

@@ -45,6 +45,7 @@ func (w *world) documents() task {
 // Voters of different releases must derive the same bytes, or no window runs during an upgrade.
 func TestGolden(t *testing.T) {
 	w := newWorld(t)
+	w.setLevel(entry.MinLevel)
 	w.host("b", definition.PatchGroup, "web")
 	w.define("ada", "Baseline", "web", baseline)
 	nested := w.documents()
@@ -216,15 +217,17 @@ func TestLeaderCannotFakeACanary(t *testing.T) {
 	})
 }
 
-// Host a reports success, but its output has no evidence of patching. A patch task counts that as a
-// failure. A script needs no evidence.
+// Host a reports success, but a leader of release 0.6.0 finds no evidence of patching. Like that leader,
+// a voter counts it as a failure of a patch task. A script needs no evidence.
 func TestPatchSuccessWithoutEvidence(t *testing.T) {
 	with := func(t task, want, reason string, hosts fleet.HostCounts) func(*world) {
 		return func(w *world) {
-			t.Targets, w.doubtful = targets{named("a", "b")}, "a"
+			t.Targets = targets{named("a", "b")}
 			w.put("ada", t)
-
 			w.tick(time.Hour)
+
+			index, _ := state.TargetIndex(w.command(), nodeID("a"))
+			w.doubtful = map[uint32]bool{doubtfulKey(0, index): true}
 			w.succeed()
 
 			w.want(want, reason)
@@ -356,6 +359,10 @@ func TestOfflineHostsAndCutoff(t *testing.T) {
 			// The leader rejects this task. If it is stored anyway, neither a stop nor the cutoff cancels it.
 			w.put("ada", install)
 			w.tick(time.Hour)
+			w.report(fleet.Staged, "a")
+			w.releaseStaged()
+			w.report(fleet.InProgress, "a")
+
 			w.signal("ada", entry.SignalV1{Action: fleet.SignalStop, ExecutionId: w.run})
 			w.tick(20 * time.Minute)
 
@@ -755,9 +762,4 @@ func TestLargestExecutionFits(t *testing.T) {
 	if got := len(largest.Record); got > entry.MaxRecord {
 		t.Errorf("the record has %d bytes, want at most %d", got, entry.MaxRecord)
 	}
-
-	// With one more host, the task fails instead.
-	w.host("d", "role", "web")
-	w.tick(time.Hour)
-	w.want("Failed: t1[] Failed", "5001 hosts exceed the limit")
 }

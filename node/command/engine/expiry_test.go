@@ -55,7 +55,7 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 	}
 	none := fleet.RoleTerms{}
 
-	atRunbookLevel(t, map[string]func(*world){
+	scenarios(t, map[string]func(*world){
 		"expiry":     finishes(none, func(*world) {}, cleaned, "expired or logged out"),
 		"logout":     finishes(none, logout, cleaned, "expired or logged out"),
 		"revocation": finishes(none, func(w *world) { w.revokePerson("bob@ad") }, abandoned, "was revoked"),
@@ -94,13 +94,11 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 			w.want(cleaned, "expired or logged out")
 		},
 	})
-
-	t.Run("as released below its level", func(t *testing.T) { finishes(none, func(*world) {}, abandoned, "has expired")(newWorld(t)) })
 }
 
 // Someone who creates a lease for a service account holds its key, so they cannot also approve its run.
 func TestCreatorOfALeaseCannotApproveItsRun(t *testing.T) {
-	atRunbookLevel(t, map[string]func(*world){"service account": func(w *world) {
+	scenarios(t, map[string]func(*world){"service account": func(w *world) {
 		w.role("web", onLabel("web", policy.SendCommand))
 		w.operator("bot", "web")
 		w.operator("eve")

@@ -38,7 +38,6 @@ func TestJobListsItsFreezes(t *testing.T) {
 // With rate control in the mode ssm, the voters start the scheduled runs, so they must skip them too.
 func TestVotersSkipAFrozenRun(t *testing.T) {
 	w := newWorld(t)
-	w.raiseLevel()
 	w.associate("ada", desired{Mode: fleet.ModeSSM, MaxConcurrency: "10", SkipDuringFreeze: true})
 	w.succeed()
 	w.freezeForADay("audit")
@@ -55,7 +54,6 @@ func TestVotersSkipAFrozenRun(t *testing.T) {
 // A freeze skips the retry of a stopped change. That version has not passed, so it must not become active.
 func TestSkippedRetryActivatesNothing(t *testing.T) {
 	w := newWorld(t)
-	w.raiseLevel()
 	a := desired{Mode: fleet.ModeSSM, SkipDuringFreeze: true}
 	w.associate("ada", a)
 	w.succeed()

@@ -27,11 +27,6 @@ func Grants(v state.View) (policy.Grants, error) {
 // checkGrantedLabels denies labels that would give a host secrets that the run's owner may not read.
 // Apply does not read grants, so this is left to the voters that sign the effect.
 func (r *runbookRun) checkGrantedLabels(tags []entry.Tag) error {
-	// Below the level, a voter that checked would derive other records than the rest.
-	if r.Features() < entry.Level8 {
-		return nil
-	}
-
 	grants, err := Grants(r.View)
 	if err != nil {
 		return err

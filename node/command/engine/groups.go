@@ -60,7 +60,7 @@ func (r *runbookRun) expandNodeSet(set string) ([]string, error) {
 		return string(n.ID)
 	}
 
-	ids, err := nodeset.Expand(set, r.maxHosts(), nodeset.Fleet{Name: resolve})
+	ids, err := nodeset.Expand(set, fleet.MaxHosts, nodeset.Fleet{Name: resolve})
 	if err := cmp.Or(err, unknown); err != nil {
 		return ids, err
 	}

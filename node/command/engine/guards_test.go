@@ -23,8 +23,6 @@ func (w *world) moveDefault(typ, name string, from, to uint32) {
 	w.must(e)
 }
 
-func (w *world) guard() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
-
 func documentRunning(script string) string {
 	return `{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["` + script + `"]}}]}`
 }
@@ -56,21 +54,14 @@ func TestReferencesThatChangeByRemoval(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"default label of an older version": func(w *world) {
-			w.guard()
 			unpin(w, 1)
 			w.want(failed, "document deploy changed after the approval")
 		},
 		"default label of the newest version": func(w *world) {
-			w.guard()
 			unpin(w, 2)
 			w.want(running)
 		},
-		"below the feature level": func(w *world) {
-			unpin(w, 1)
-			w.want(running)
-		},
 		"other spelling of a parameter": func(w *world) {
-			w.guard()
 			w.define("ada", "Parameter", "word", "true")
 			w.define("ada", "Parameter", "/word", "false")
 			approved(w, shell("deploy", "a", "echo {{ssm:word}}"))
@@ -98,7 +89,6 @@ func TestChangeSinceApprovalWasAsked(t *testing.T) {
 	} {
 		for before, steps := range earlierSteps {
 			all[name+", "+before] = func(w *world) {
-				w.guard()
 				w.operator("eve", policy.Admin)
 				w.operator("fay", policy.Admin)
 				w.define("ada", "Document", "deploy", documentRunning("true"))
@@ -119,7 +109,6 @@ func TestChangeSinceApprovalWasAsked(t *testing.T) {
 	}
 
 	all["child run"] = func(w *world) {
-		w.guard()
 		w.operator("eve", policy.Admin)
 		w.define("ada", fleet.RunbookType, "child",
 			book("parameters: {Word: {type: String}}", approve("eve"), shell("say", "a", "echo {{ Word }}")))
@@ -145,8 +134,8 @@ func labelStep(api, host, labels string) string {
 		", ResourceType: ManagedInstance, ResourceId: " + host + ", " + labels + "}}"
 }
 
-// Each step changes a label so that the sessions on a would no longer be recorded. From Level6 on, the
-// permission to edit labels is not enough for that.
+// Each step changes a label so that the sessions on a would no longer be recorded. The permission to
+// edit labels is not enough for that.
 func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 	all := map[string]func(*world){}
 	for name, step := range map[string]string{
@@ -164,17 +153,11 @@ func TestLabelStepsKeepHostsRecorded(t *testing.T) {
 		}
 
 		all[name+", without the permission"] = func(w *world) {
-			w.guard()
 			begin(w, "bob")
 			w.want("Failed: label[] Failed", "take a out of recording policy web")
 		}
 		all[name+", with the permission"] = func(w *world) {
-			w.guard()
 			begin(w, "ada")
-			w.want("Success: label[] Success")
-		}
-		all[name+", below the feature level"] = func(w *world) {
-			begin(w, "bob")
 			w.want("Success: label[] Success")
 		}
 	}
@@ -187,8 +170,7 @@ func TestLabelStepsRespectGrants(t *testing.T) {
 	labels := fleet.AccessRule{Operations: []string{policy.AddTags, policy.DefineRunbook, policy.SignalExecution}}
 	secrets := fleet.AccessRule{Operations: []string{"GetSecrets"}, Paths: []string{"/db"}}
 
-	run := func(w *world, level uint32, step string, rules ...fleet.AccessRule) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
+	run := func(w *world, step string, rules ...fleet.AccessRule) {
 		w.role("labeler", fleet.AccessRole{Rules: rules})
 		w.operator("bob", "labeler")
 		w.define("ada", fleet.GrantType, "/db", `{"Readers":[{"Labels":{"job":"backup"}}]}`)
@@ -211,22 +193,18 @@ func TestLabelStepsRespectGrants(t *testing.T) {
 			"Tags: [{Key: job, Value: backup}]}}",
 	} {
 		all[name+", without the secrets"] = func(w *world) {
-			run(w, entry.Level8, step, labels)
+			run(w, step, labels)
 			w.want("Failed: label[] Failed", "hosts with the label job=backup may read parameters outside your roles, but operator bob may not")
 			testcheck.Error(w.t, outlookProblem(w, step), fleet.Denied, "job=backup")
 		}
 		all[name+", with the secrets"] = func(w *world) {
-			run(w, entry.Level8, step, labels, secrets)
+			run(w, step, labels, secrets)
 			w.want("Success: label[] Success")
 			testcheck.NoError(w.t, outlookProblem(w, step))
 		}
-		all[name+", beside voters of 0.5.0"] = func(w *world) {
-			run(w, entry.Level8-1, step, labels)
-			w.want("Success: label[] Success")
-		}
 	}
 	all["another value"] = func(w *world) {
-		run(w, entry.Level8, labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: other}]"), labels)
+		run(w, labelStep("AddTagsToResource", "a", "Tags: [{Key: job, Value: other}]"), labels)
 		w.want("Success: label[] Success")
 	}
 	scenarios(t, all)

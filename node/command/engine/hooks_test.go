@@ -10,23 +10,17 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 const balancerDocument = `{"schemaVersion": "2.2", "mainSteps": [{"action": "fleet:file", "name": "f",
 	"inputs": {"path": "/f", "template": true, "content": "{{ range hosts \"role\" }}{{ .Name }}{{ end }}"}}]}`
 
-func (w *world) raiseToDrainLevel() {
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level7})
-}
-
 // The hooks of an association are scripts. They reach the hosts in rollouts and in jobs, and need the
 // permission to run any script.
 func TestHooks(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"commands and jobs carry them": func(w *world) {
-			w.raiseToDrainLevel()
 			w.associate("ada", desired{Before: "leave the pool"})
 			w.wantParameters(document.Hooks, "leave the pool")
 
@@ -41,7 +35,6 @@ func TestHooks(t *testing.T) {
 			}
 		},
 		"a role for one document does not allow them": func(w *world) {
-			w.raiseToDrainLevel()
 			w.define("ada", "Document", "balancer", balancerDocument)
 			only := fleet.DocumentRule{Name: "balancer", SHA256: []string{fleet.Sum([]byte(balancerDocument)).String()}}
 			w.role("balancer", fleet.AccessRole{Rules: []fleet.AccessRule{
@@ -65,19 +58,18 @@ func (w *world) wantListed(want string) {
 	job, err := association.ParseJob(jobs[list.Find("s").Job])
 	testcheck.NoError(w.t, err)
 
-	var got strings.Builder
+	var listed []string
 	for _, group := range job.Groups {
 		for _, member := range group.Members {
-			got.WriteString(member.Name + member.Address)
+			listed = append(listed, member.Name+member.Address)
 		}
 	}
-	if got.String() != want {
-		w.t.Errorf("the job lists %q, want %q", got.String(), want)
+	if got := strings.Join(listed, " "); got != want {
+		w.t.Errorf("the job lists %q, want %q", got, want)
 	}
 }
 
-// From Level7 on, a job carries the current hosts that its templates list, as far as its owner may see
-// them.
+// A job carries the current hosts that its templates list, as far as its owner may see them.
 func TestJobsListHosts(t *testing.T) {
 	rollOut := func(w *world, owner string) {
 		w.define("ada", "Document", "balancer", balancerDocument)
@@ -88,22 +80,19 @@ func TestJobsListHosts(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"as they join and leave": func(w *world) {
 			rollOut(w, "ada")
-			w.wantListed("")
-			w.raiseToDrainLevel()
-			w.wantListed("abc")
+			w.wantListed("a192.0.2.0 b192.0.2.0 c192.0.2.0")
 
 			w.host("v", "role", "web")
 			w.removeHost("b", "")
-			w.wantListed("acv10.0.0.1")
+			w.wantListed("a192.0.2.0 c192.0.2.0 v10.0.0.1")
 		},
 		"within the owner's role": func(w *world) {
-			w.raiseToDrainLevel()
 			w.role("web", fleet.AccessRole{Rules: []fleet.AccessRule{
 				{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": "web"}},
 			}})
 			w.operator("wes", "web")
 			rollOut(w, "wes")
-			w.wantListed("ab")
+			w.wantListed("a192.0.2.0 b192.0.2.0")
 		},
 	})
 }
@@ -122,7 +111,6 @@ func TestVotersReplaceOfflineCanaries(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"two voters, one at a time": func(w *world) {
-			w.raiseToDrainLevel()
 			change(w, "a", desired{})
 			testcheck.NoError(w.t, w.obstacle)
 			w.want("InProgress: apply[bc] InProgress")
@@ -133,17 +121,11 @@ func TestVotersReplaceOfflineCanaries(t *testing.T) {
 			w.wantKept(allKeep1)
 		},
 		"never one voter alone": func(w *world) {
-			w.raiseToDrainLevel()
 			change(w, "abc", desired{})
 			testcheck.Error(w.t, w.obstacle, fleet.Unavailable, "offline")
 		},
 		"not for a named canary": func(w *world) {
-			w.raiseToDrainLevel()
 			change(w, "a", desired{CanaryHosts: new(named("a"))})
-			testcheck.Error(w.t, w.obstacle, fleet.Unavailable, "offline")
-		},
-		"not below the feature level": func(w *world) {
-			change(w, "a", desired{})
 			testcheck.Error(w.t, w.obstacle, fleet.Unavailable, "offline")
 		},
 	})

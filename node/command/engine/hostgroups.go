@@ -14,22 +14,13 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // HostGroups returns the hosts that a document's templates list, among those that reader may read.
 // It includes offline hosts, because voters must agree on the result, and presence is not committed.
 func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, parameters map[string][]string) ([]hosttemplate.Group, error) {
-	// Below the level, voters of different releases would give a host different jobs.
-	if v.Features() < entry.Level7 {
-		return nil, nil
-	}
-	selectorsOf := document.HostSelectors
-	if v.Features() < entry.Level8 {
-		selectorsOf = document.OldHostSelectors
-	}
-	selectors, err := selectorsOf(d, parameters)
+	selectors, err := document.HostSelectors(d, parameters)
 	if err != nil || len(selectors) == 0 {
 		return nil, err
 	}
@@ -38,10 +29,7 @@ func HostGroups(v state.View, reader *fleet.Operator, d *document.Document, para
 	var groups []hosttemplate.Group
 	size := 0
 	for _, selector := range selectors {
-		group := groupOf(hosts, selector)
-		if v.Features() >= entry.Level8 {
-			group = group.WithOnlyIPs()
-		}
+		group := groupOf(hosts, selector).WithOnlyIPs()
 		size += len(wire.MustMarshal(&group))
 		if size > association.MaxGroups {
 			return nil, fleet.Errorf(fleet.TooLarge, "the names and addresses of the hosts that its templates list exceed %d KiB",

@@ -11,7 +11,6 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -125,13 +124,13 @@ func (r *taskRun) untargetedHosts(task *fleet.WindowTask, need policy.Request) [
 
 var errNoHosts = fleet.Errorf(fleet.NotFound, "no hosts match").Because(fleet.NoSuchHosts)
 
-func (r *run) checkCount(hosts []*fleet.Node) error {
+func checkCount(hosts []*fleet.Node) error {
 	switch {
 	case len(hosts) == 0:
 		return errNoHosts
-	case len(hosts) > r.maxHosts():
+	case len(hosts) > fleet.MaxHosts:
 		return fleet.Errorf(fleet.TooLarge, "%d hosts exceed the limit of %d for one task or step: split them by label",
-			len(hosts), r.maxHosts())
+			len(hosts), fleet.MaxHosts)
 	}
 	return nil
 }
@@ -231,7 +230,7 @@ func requireCanaries(chosen []*fleet.Node) ([]*fleet.Node, error) {
 // offline, or nil if too few are online. Only the leader vouches for that situation, and it could
 // fake its own success. There are therefore two, so that one of them is honest.
 func (r *taskRun) fallbackCanaries(hosts []*fleet.Node) []*fleet.Node {
-	if r.association == nil || r.Features() < entry.Level7 {
+	if r.association == nil {
 		return nil
 	}
 

@@ -1,14 +1,13 @@
 package engine
 
 // A canary that skips every step is idle: it succeeds, but has tested nothing. Hosts get the same
-// parameters, so only those with another operating system can do more. From entry.Level8, they
-// supply the next canaries. If there are none, the other hosts follow, and skip the steps too.
+// parameters, so only those with another operating system can do more. They supply the next
+// canaries. If there are none, the other hosts follow, and skip the steps too.
 
 import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 )
 
 // maxCanarySteps ends the search among hosts that have not reported their system. There are three systems.
@@ -20,7 +19,7 @@ func (r *taskRun) nextCanaries(task *fleet.WindowTask, remaining []*fleet.Node, 
 	if last == nil {
 		return r.canaries(task, remaining, installs)
 	}
-	if !last.Canaries || r.Features() < entry.Level8 {
+	if !last.Canaries {
 		return nil, nil
 	}
 

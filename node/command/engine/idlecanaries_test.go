@@ -2,15 +2,13 @@ package engine
 
 import (
 	"testing"
-	"time"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 )
 
 // mixedFleet returns a world in which a and b run Windows, and the other hosts Linux.
-func mixedFleet(t *testing.T, level uint32) *world {
-	w := newWorldAt(t, level)
+func mixedFleet(t *testing.T) *world {
+	w := newWorld(t)
 	w.host("d", "role", "db")
 	w.platforms = map[string]string{"a": "Windows", "b": "Windows", "c": "Linux", "d": "Linux", "v": "Linux"}
 	return w
@@ -23,7 +21,7 @@ func TestIdleCanaryIsFollowedByAnother(t *testing.T) {
 		"named":   {CanaryHosts: new(named("a"))},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := mixedFleet(t, entry.Level8)
+			w := mixedFleet(t)
 			w.startWindow(first)
 
 			w.succeedWith(skippedOnlyStep, "a")
@@ -36,7 +34,7 @@ func TestIdleCanaryIsFollowedByAnother(t *testing.T) {
 
 // An association that is only for Linux works there. It becomes active although its first canary was idle.
 func TestMixedFleetPassesItsCanaries(t *testing.T) {
-	w := mixedFleet(t, entry.Level8)
+	w := mixedFleet(t)
 	w.associate("ada", desired{})
 
 	w.succeedWith(skippedOnlyStep, "a")
@@ -50,7 +48,7 @@ func TestMixedFleetPassesItsCanaries(t *testing.T) {
 
 // Every system skips the task. One canary for each shows that, and the other hosts then follow together.
 func TestEachSystemHasOneIdleCanary(t *testing.T) {
-	w := mixedFleet(t, entry.Level8)
+	w := mixedFleet(t)
 	w.startWindow(task{Canary: 1})
 
 	w.succeedWith(skippedOnlyStep, "a")
@@ -61,7 +59,7 @@ func TestEachSystemHasOneIdleCanary(t *testing.T) {
 
 // All hosts that could run a change are offline. It must not become active, because they would all apply it.
 func TestIdleCanaryDoesNotVouchForOfflineHosts(t *testing.T) {
-	w := mixedFleet(t, entry.Level8)
+	w := mixedFleet(t)
 	w.offline = "cd"
 	w.associate("ada", desired{})
 
@@ -70,15 +68,4 @@ func TestIdleCanaryDoesNotVouchForOfflineHosts(t *testing.T) {
 
 	w.want("Failed: apply[a] Success, apply[] Failed", fleet.ReasonNoCanary)
 	w.wantKept("")
-}
-
-// Voters of release 0.5.0 must be able to sign the step that follows an idle canary.
-func TestIdleCanaryPassesBelowTheLevel(t *testing.T) {
-	w := mixedFleet(t, entry.Level8-1)
-	w.put("ada", task{Canary: 1})
-	w.tick(time.Hour)
-
-	w.succeedWith(skippedOnlyStep, "a")
-
-	w.want("InProgress: t1[a] Success, t1[bcdv] InProgress")
 }

@@ -11,7 +11,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -19,7 +18,7 @@ import (
 // If several scheduled times have passed, it returns the most recent one.
 func NextRollout(v state.View, name string, now time.Time) time.Time {
 	version := v.Newest(fleet.AssociationType, name)
-	if version == nil || v.Features() < entry.Level6 || v.Paused(fleet.AssociationType, name) {
+	if version == nil || v.Paused(fleet.AssociationType, name) {
 		return time.Time{}
 	}
 	a, err := association.Parse(v.DefinedContent(version.Content))
@@ -87,17 +86,6 @@ func mustStartInTime(a *fleet.Association) bool {
 // isAssociationInstall reports whether the run is an installation by an association.
 func (r *run) isAssociationInstall() bool {
 	return r.association != nil && association.Installs(r.association)
-}
-
-// checkInstalls rejects an association whose document installs patches, unless the voters start it.
-func (r *run) checkInstalls() error {
-	switch {
-	case r.Features() < entry.Level6:
-		return association.ErrInstalls
-	case !r.isAssociationInstall():
-		return association.ErrNestedInstall
-	}
-	return nil
 }
 
 // startObstacle returns the status and reason of a rollout that must not start, or "".

@@ -7,22 +7,17 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
-	"fleet/raftfsm/entry"
 )
 
 // Hosts never install patches on their own schedule. The voters start each scheduled run as a rollout with
 // a canary, and skip or miss it like the run of a window.
 func TestAssociationInstalls(t *testing.T) {
 	const canary, noJobs = "InProgress: apply[a] InProgress", "a! b! c! v!"
-	associate := func(w *world, a desired) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
-		w.associate("ada", a)
-	}
 	daily := desired{Patch: fleet.PatchInstall, Schedule: "rate(1 day)"}
 
 	scenarios(t, map[string]func(*world){
 		"hosts get no job": func(w *world) {
-			associate(w, desired{
+			w.associate("ada", desired{
 				Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}},
 				Schedule: fleet.ScheduleOnce,
 			})
@@ -32,7 +27,7 @@ func TestAssociationInstalls(t *testing.T) {
 			w.wantIdle()
 		},
 		"a failed canary stops only its own run": func(w *world) {
-			associate(w, daily)
+			w.associate("ada", daily)
 			w.report(fleet.Failed, "a")
 
 			w.tick(23 * time.Hour)
@@ -46,7 +41,7 @@ func TestAssociationInstalls(t *testing.T) {
 			}
 		},
 		"a late run is missed": func(w *world) {
-			associate(w, daily)
+			w.associate("ada", daily)
 			w.pass()
 
 			w.tick(3*24*time.Hour + association.InstallTime)
@@ -56,7 +51,7 @@ func TestAssociationInstalls(t *testing.T) {
 			w.want(canary)
 		},
 		"an overlapped time is skipped": func(w *world) {
-			associate(w, desired{Patch: fleet.PatchInstall, Schedule: "rate(5 minutes)"})
+			w.associate("ada", desired{Patch: fleet.PatchInstall, Schedule: "rate(5 minutes)"})
 
 			w.wait(6 * time.Minute)
 			w.pass()
@@ -69,7 +64,7 @@ func TestAssociationInstalls(t *testing.T) {
 		"a freeze skips a change and a request": func(w *world) {
 			oneHour := fleet.Freeze{Periods: []fleet.FreezePeriod{{From: w.now, Until: w.now.Add(time.Hour)}}}
 			w.define("ada", fleet.FreezeType, "audit", string(w.json(oneHour)))
-			associate(w, daily)
+			w.associate("ada", daily)
 			w.want("Skipped", "audit")
 			w.wantKept(noJobs)
 
@@ -80,14 +75,14 @@ func TestAssociationInstalls(t *testing.T) {
 			}
 		},
 		"paused": func(w *world) {
-			associate(w, daily)
+			w.associate("ada", daily)
 			w.pass()
 			w.pause()
 			w.wantIdle()
 		},
 		"editing the baseline starts nothing": func(w *world) {
 			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN")
-			associate(w, desired{Patch: fleet.PatchInstall, Baseline: "web", Schedule: daily.Schedule})
+			w.associate("ada", desired{Patch: fleet.PatchInstall, Baseline: "web", Schedule: daily.Schedule})
 			w.pass()
 
 			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN\nRejectedPatches: [nginx]")

@@ -20,11 +20,8 @@ import (
 
 // newLargeWorld returns a full fleet. The hosts that it adds to newWorld are named x, and are in
 // the patch groups web and db in turn. Each group has a baseline for each of the systems.
-func newLargeWorld(t *testing.T, level uint32, systems ...string) *world {
+func newLargeWorld(t *testing.T, systems ...string) *world {
 	w := newWorld(t)
-	if level > entry.Level5 {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-	}
 
 	groups := []string{"web", "db"}
 	for _, system := range systems {
@@ -94,7 +91,7 @@ func (w *world) wantRounds(summary, reason string) {
 }
 
 // wantEachHostOnce checks that the commands of the newest execution reach every host once, with
-// the baselines of its patch group in the form and size that hosts of release 0.3.0 accept.
+// the baselines of its patch group in the form and size that hosts accept.
 func (w *world) wantEachHostOnce(systems ...string) {
 	w.t.Helper()
 	reached := map[fleet.NodeID]int{}
@@ -162,7 +159,7 @@ func TestWindowOnAFullFleet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newLargeWorld(t, entry.Level6, c.systems...)
+			w := newLargeWorld(t, c.systems...)
 			w.offline = "x"
 			w.put("ada", c.task)
 
@@ -286,16 +283,16 @@ func TestRounds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			run(newLargeWorld(t, entry.Level6, "DEBIAN"))
+			run(newLargeWorld(t, "DEBIAN"))
 		})
 	}
 }
 
-// A request that names all hosts but one must pack their IDs, which older voters cannot read. After the
-// upgrade, the approver sees how many there are, and the rollout runs in rounds.
+// A request that names all hosts but one must pack their IDs. The approver sees how many there are,
+// and the rollout runs in rounds.
 func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 	testcheck.Long(t)
-	w := newLargeWorld(t, entry.Level6-1, "DEBIAN")
+	w := newLargeWorld(t, "DEBIAN")
 	w.role("patch", fleet.AccessRole{
 		Rules:     []fleet.AccessRule{{Operations: []string{policy.SendCommand}}},
 		Approvers: &fleet.Approvers{From: []string{"ada"}, Required: 1},
@@ -317,9 +314,6 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 		Content:           string(w.json(fleet.Window{Duration: "24h", Tasks: []task{install}})),
 	}
 
-	testcheck.Error(t, w.try("wes", req), fleet.Invalid, "PackedInstanceIds requires release 0.4.0")
-
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.NoError(t, w.try("wes", req))
 	if subject := w.approval().Subject; !strings.Contains(subject, `"HostCount":10099`) {
 		t.Errorf("the approvers see %.300s, want a HostCount of 10099", subject)
@@ -332,7 +326,7 @@ func TestApprovedRolloutOnAFullFleet(t *testing.T) {
 }
 
 func TestRunbookStepOnAFullFleet(t *testing.T) {
-	w := newLargeWorld(t, entry.Level6)
+	w := newLargeWorld(t)
 	w.runbook("ada", "{name: all, action: 'aws:runCommand', inputs: {DocumentName: AWS-RunShellScript, "+
 		"Targets: [{Key: InstanceIds, Values: ['*']}], Parameters: {commands: [date]}}}")
 	w.wantRounds("InProgress: 10100 InProgress", "")
@@ -341,7 +335,7 @@ func TestRunbookStepOnAFullFleet(t *testing.T) {
 // The carried patch document holds the baselines, and has a lower limit than a request.
 func TestRoundsOfANestedPatchDocument(t *testing.T) {
 	testcheck.Long(t)
-	w := newLargeWorld(t, entry.Level6, "DEBIAN")
+	w := newLargeWorld(t, "DEBIAN")
 	w.define("ada", "Document", "nightly", `{"schemaVersion":"2.2","mainSteps":[{"name":"patch","action":"aws:runDocument",
 		"inputs":{"documentType":"SSMDocument","documentPath":"AWS-RunPatchBaseline","documentParameters":{"Operation":"Scan"}}}]}`)
 	w.offline = "x"
@@ -360,41 +354,15 @@ func TestRoundsOfANestedPatchDocument(t *testing.T) {
 	}
 }
 
-// Below Level6, a task fails if it has too many hosts, or if their IDs make its command too large.
-func TestNoRoundsBelowTheirLevel(t *testing.T) {
-	w := newLargeWorld(t, entry.Level6-1, "DEBIAN")
-	largestAllowed := fleet.WindowTarget{
-		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{"web"}}},
-		ExcludeIds: webHosts(w, 48),
-	}
-	w.put("ada", task{}, task{Patch: fleet.PatchScan, Targets: targets{largestAllowed}})
-
-	w.tick(time.Hour)
-
-	w.wantRounds("Failed: 0 Failed, 0 Failed", "task t1: 10100 hosts exceed the limit of 5000 for one task or step: split them by label; "+
-		"task t2: the command and the IDs of its 5000 hosts total")
-}
-
-// webHosts returns n hosts of the patch group web.
-func webHosts(w *world, n int) (ids []fleet.NodeID) {
-	for _, host := range w.view().Nodes() {
-		if host.Labels[definition.PatchGroup] == "web" && len(ids) < n {
-			ids = append(ids, host.ID)
-		}
-	}
-	return ids
-}
-
 // The results of a finished step are not verified again with each later record. Those of the next step
 // are.
 func TestSuccessesAreVerifiedOnce(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	w.put("ada", task{Patch: fleet.PatchScan, Targets: targets{named("a")}}, task{Priority: 1, Targets: targets{named("b", "c")}})
 	w.tick(time.Hour)
 	w.succeed()
 
-	w.doubtful = "a" // only a second verification would notice
+	w.doubtful = map[uint32]bool{doubtfulKey(0, 0): true} // only a second verification would notice
 	w.must(w.result(w.command(), "b", "v", fleet.Success))
 	w.succeed()
 

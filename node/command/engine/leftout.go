@@ -14,7 +14,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 )
 
 // Standing is how a host relates to some work. If a host has several, the highest value applies.
@@ -155,7 +154,7 @@ func (r *run) handovers(d *fleet.Definition, need policy.Request) (all []handove
 func (r *run) noteLeftOut(targets []fleet.WindowTarget, need policy.Request) {
 	limitedOwner := r.owner != nil && r.owner.Limited()
 	byLabels := slices.ContainsFunc(targets, func(t fleet.WindowTarget) bool { return len(t.InstanceIds) == 0 })
-	if r.Features() < entry.Level6 || !limitedOwner || !byLabels {
+	if !limitedOwner || !byLabels {
 		return
 	}
 

@@ -11,12 +11,6 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// atRunbookLevel is like scenarios, at entry.Level6.
-func atRunbookLevel(t *testing.T, all map[string]func(*world)) {
-	raise := func(w *world) { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6}) }
-	scenariosAfter(t, raise, all)
-}
-
 func lockStep(inputs string) string {
 	return "{name: lock, action: 'fleet:lock', inputs: {" + inputs + "}}"
 }
@@ -59,7 +53,7 @@ func TestLockConflicts(t *testing.T) {
 			w.want(c.want)
 		}
 	}
-	atRunbookLevel(t, all)
+	scenarios(t, all)
 }
 
 // However the holder of a lock ends, the next run gets it.
@@ -89,14 +83,14 @@ func TestLockIsReleased(t *testing.T) {
 			w.at(second).want(worksOnB)
 		}
 	}
-	atRunbookLevel(t, all)
+	scenarios(t, all)
 }
 
 // A lock has one holder at a time, also among child runs, and goes to waiting runs in order. The wait has
 // a limit, and an operator can lock only the hosts on which they may run commands.
 func TestLocks(t *testing.T) {
 	child := book("parameters: {Host: {type: String}}", lockStep("Name: x"), shell("work", "{{ Host }}", "true"))
-	atRunbookLevel(t, map[string]func(*world){
+	scenarios(t, map[string]func(*world){
 		"in the order of arrival": func(w *world) {
 			var runs []string
 			for range 6 {

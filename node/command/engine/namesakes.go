@@ -1,23 +1,22 @@
 package engine
 
 // The names in a target's exclusion are resolved to IDs when work is stored, and a machine that joins
-// again has a new ID. From entry.Level8 it stays excluded, because running the work there could
-// cause the outage that the exclusion was to prevent. A host chooses its own name, and so could avoid
-// the work in this way. Outlooks therefore name such hosts.
+// again has a new ID. It stays excluded, because running the work there could cause the outage that
+// the exclusion was to prevent. A host chooses its own name, and so could avoid the work in this way.
+// Outlooks therefore name such hosts.
 
 import (
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // excludedNames returns the names of the hosts that a target excludes by name. A reimaged machine
 // can join before or after its old record is removed, so both kinds of record count.
 func excludedNames(v state.View, t *fleet.WindowTarget) map[string]bool {
-	if len(t.Exclude) == 0 || v.Features() < entry.Level8 {
+	if len(t.Exclude) == 0 {
 		return nil
 	}
 

@@ -5,15 +5,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
-
-func newWorldAt(t *testing.T, level uint32) *world {
-	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-	return w
-}
 
 // allExceptA selects all hosts but a, which its author wrote as text.
 func allExceptA(text string) targets {
@@ -23,15 +16,13 @@ func allExceptA(text string) targets {
 // A window excludes a host, which then leaves and joins again under its name.
 func TestWindowExcludesANamesake(t *testing.T) {
 	for name, c := range map[string]struct {
-		level         uint32
 		written, want string
 	}{
-		"excluded by name":        {entry.Level8, "a", "Success: t1[bcv] Success"},
-		"excluded by ID":          {entry.Level8, string(nodeID("a")), "Success: t1[abcv] Success"},
-		"beside a voter of 0.5.0": {entry.Level8 - 1, "a", "Success: t1[abcv] Success"},
+		"excluded by name": {"a", "Success: t1[bcv] Success"},
+		"excluded by ID":   {string(nodeID("a")), "Success: t1[abcv] Success"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorldAt(t, c.level)
+			w := newWorld(t)
 			w.put("ada", task{Targets: allExceptA(c.written)})
 
 			w.rejoin("a")
@@ -45,7 +36,7 @@ func TestWindowExcludesANamesake(t *testing.T) {
 
 // An excluded host is reimaged, and joins again before its old record is removed.
 func TestWindowExcludesAReimagedHost(t *testing.T) {
-	w := newWorldAt(t, entry.Level8)
+	w := newWorld(t)
 	w.put("ada", task{Targets: allExceptA("a")})
 	w.write(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: nodeID("d"), Name: "a", Key: key("d").Public()}) })
 
@@ -56,7 +47,7 @@ func TestWindowExcludesAReimagedHost(t *testing.T) {
 
 // An association excludes host a, which joins again with the ID of d. It must not be assigned to it.
 func TestAssociationExcludesANamesake(t *testing.T) {
-	w := newWorldAt(t, entry.Level8)
+	w := newWorld(t)
 	w.associate("ada", desired{Targets: allExceptA("a")})
 	w.pass()
 

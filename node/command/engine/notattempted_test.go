@@ -11,7 +11,6 @@ import (
 
 func TestHostThatWasNotAttemptedIsNotOffline(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level7})
 	w.put("ada", task{})
 	w.tick(time.Hour)
 	w.report(fleet.Success, "bcv")

@@ -10,7 +10,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ticket"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -52,7 +51,7 @@ func (r *run) addVerifiedOutcomes(o outcomes, i int, c *fleet.Command) (forged, 
 			case !signedByHost(r.View, c, &row):
 				result = failed
 				forged++
-			case patches && r.in.Doubtful(doubtfulKey(i, row.Index), c, &row):
+			case patches && r.in.Doubtful[doubtfulKey(i, row.Index)]:
 				result = failed
 				doubtful++
 			}
@@ -75,7 +74,7 @@ func (r *taskRun) addSettledOutcomes(o outcomes, i int, c *fleet.Command) {
 	step := &r.e.Steps[i]
 	allCounted := step.Counts.Succeeded == c.Count(fleet.Success)
 	verified := !c.Open() && (allCounted || endedWithoutFailure(step)) // the counts omit hosts that skipped every step
-	if !verified || r.Features() < entry.Level6 {
+	if !verified {
 		r.addVerifiedOutcomes(o, i, c)
 		return
 	}

@@ -23,7 +23,6 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -40,10 +39,6 @@ type Part struct {
 	// Namesakes are the hosts that it excludes only because they have the names of excluded hosts.
 	Namesakes []*fleet.Node
 
-	// UnsafeCheck is set if the command is a dry run for a package, which a host with an older
-	// release would run for real.
-	UnsafeCheck bool
-
 	// Lists returns the hosts that its templates list. It is nil if the command is not known.
 	Lists func() []hosttemplate.Group
 }
@@ -52,7 +47,6 @@ type Part struct {
 func (p *Part) describeCommand(r *run, command *bound) {
 	p.Secrets = command.secrets
 	p.Packages = command.packages()
-	p.UnsafeCheck = r.isUnsafeCheck(command)
 
 	view, owner := r.View, r.owner
 	p.Lists = func() []hosttemplate.Group {
@@ -98,16 +92,6 @@ func packageOfInputs(inputs map[string]any) Package {
 		p.Version = ""
 	}
 	return p
-}
-
-// isUnsafeCheck reports whether an older host would mistake a package's dry run for a real one. The
-// parameter document.PackageCheckNeedsUpgrade prevents that, but voters add it only once all of them
-// support entry.Level7.
-func (r *run) isUnsafeCheck(b *bound) bool {
-	if r.Features() >= entry.Level7 || !b.document.MayRun(document.ActionConfigurePackage) {
-		return false
-	}
-	return document.Inspect(b.document, b.req.Parameters).ChecksPackage
 }
 
 // Parts are the parts of one definition.

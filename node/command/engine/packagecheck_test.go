@@ -1,24 +1,18 @@
 package engine
 
 import (
-	"bytes"
 	"testing"
 
 	"fleet/node/document"
-	"fleet/raftfsm/entry"
 )
 
-func TestOlderHostsRejectAPackageCheck(t *testing.T) {
-	for _, level := range []uint32{entry.Level7 - 1, entry.Level7} {
-		w := newWorld(t)
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-		w.define("ada", "Document", "look", "schemaVersion: '2.2'\nparameters: {Check: {type: String}}\n"+
-			"mainSteps: [{action: 'aws:configurePackage', name: a, inputs: {name: shop, action: Install}}]")
-		w.runbook("ada", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: look, InstanceIds: [a], Parameters: {Check: 'True'}}}")
+// Voters of the previous release add the marker, so these must too.
+func TestPackageCheckIsMarked(t *testing.T) {
+	w := newWorld(t)
+	w.define("ada", "Document", "look", "schemaVersion: '2.2'\nparameters: {Check: {type: String}}\n"+
+		"mainSteps: [{action: 'aws:configurePackage', name: a, inputs: {name: shop, action: Install}}]")
 
-		marked := bytes.Contains(w.command().Parameters, []byte(document.PackageCheckNeedsUpgrade))
-		if marked != (level == entry.Level7) {
-			t.Errorf("at level %d, marked is %t", level, marked)
-		}
-	}
+	w.runbook("ada", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: look, InstanceIds: [a], Parameters: {Check: 'True'}}}")
+
+	w.wantParameters(document.PackageCheckNeedsUpgrade)
 }

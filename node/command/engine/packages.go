@@ -14,17 +14,12 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // usePackages adds the packages that a rollout installs to r.uses. A fixed version has its number as
 // the selector, and the default version has none.
 func (r *associationRun) usePackages(b *bound) {
-	if r.Features() < entry.Level7 {
-		return
-	}
-
 	recurs := association.ScheduleOf(r.association).Recurs()
 	for _, p := range b.packages() {
 		if p.Uninstall {

@@ -9,7 +9,6 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/distributor/distributortest"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -26,9 +25,8 @@ func (w *world) putPackage(version int) {
 }
 
 // installAgent stores version 1 of the package, and rolls out an association that installs it.
-func (w *world) installAgent(level uint32, version, schedule string) {
+func (w *world) installAgent(version, schedule string) {
 	w.t.Helper()
-	w.write(func(txn *state.Txn) { txn.SetFeatures(level, w.stamp()) })
 	w.putPackage(1)
 	parameters := map[string][]string{"action": {"Install"}, "name": {"agent"}, "version": {version}}
 	w.associate("ada", desired{Document: "AWS-ConfigureAWSPackage", Parameters: parameters, Schedule: schedule})
@@ -56,7 +54,7 @@ func (w *world) wantNoOpenRollout() {
 // its rollout has passed.
 func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.Level7, "", "")
+	w.installAgent("", "")
 
 	w.putPackage(2)
 	w.wantScheduledDefault(1)
@@ -74,17 +72,23 @@ func TestNewDefaultPackageHasACanary(t *testing.T) {
 	w.wantIdle()
 }
 
-func TestEarlierLevelsRecordNoPackage(t *testing.T) {
+// A stored rollout from before feature level 7 has recorded no package, so hosts follow the default.
+func TestRolloutWithoutARecordedPackage(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.Level7-1, "", "")
+	w.installAgent("", "")
+	stored := *w.execution()
+	stored.Uses = nil
+	w.write(func(txn *state.Txn) { txn.PutExecution(&stored) })
+
 	w.putPackage(2)
+
 	w.wantNoOpenRollout()
 	w.wantScheduledDefault(2)
 }
 
 func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.Level7, "", fleet.ScheduleOnce)
+	w.installAgent("", fleet.ScheduleOnce)
 	w.putPackage(2)
 	w.wantNoOpenRollout()
 }
@@ -93,7 +97,7 @@ func TestNewPackageDoesNotRepeatAJob(t *testing.T) {
 // removed.
 func TestPinnedPackageDoesNotExpire(t *testing.T) {
 	w := newWorld(t)
-	w.installAgent(entry.Level7, "1", "")
+	w.installAgent("1", "")
 	for version := 2; version <= distributor.MaxVersions+2; version++ {
 		w.putPackage(version)
 	}

@@ -9,11 +9,9 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -24,9 +22,6 @@ import (
 //
 // The patch document has parameters with the same names, but they hold the resolved values: package
 // versions, and node IDs.
-//
-// Voters of different releases must compute identical records. So anything here that changes a
-// record applies only once the fleet's feature level has reached entry.Level6.
 
 // maxPeers is the limit of the patch document's parameter Via.
 const maxPeers = 8
@@ -38,7 +33,7 @@ var ErrPostponed = errors.New("waiting for the reference hosts")
 // release them. They do if the step installs patches or one of its hosts has an installation
 // pending.
 func (r *taskRun) needsLeaderRelease(b *bound, hosts []*fleet.Node) bool {
-	return r.Features() >= entry.Level6 && (b.installs || BeingPatched(r.View, hosts))
+	return b.installs || BeingPatched(r.View, hosts)
 }
 
 // BeingPatched reports whether any of hosts has an unfinished patch installation.
@@ -62,15 +57,7 @@ func IsPatchInstall(v state.View, c *fleet.Command) bool {
 	if e := v.Execution(c.Execution); e != nil && e.Step(c.ID) != nil {
 		return e.Step(c.ID).Installs
 	}
-	return isPatchDocument(v, c.DocumentName) && slices.Contains(Parameter(c, "Operation"), fleet.PatchInstall)
-}
-
-// isPatchDocument is like document.Patches, but counts only the documents that all voters know.
-func isPatchDocument(v state.View, name string) bool {
-	if v.Features() < entry.Level7 {
-		return name == definition.PatchDocument
-	}
-	return document.Patches(name)
+	return document.Patches(c.DocumentName) && slices.Contains(Parameter(c, "Operation"), fleet.PatchInstall)
 }
 
 // Parameter returns the values of one parameter of a command.
@@ -89,8 +76,6 @@ func (r *run) sourceHosts(field string, t *fleet.WindowTarget) ([]*fleet.Node, e
 	hosts := r.selectHosts([]fleet.WindowTarget{*t}, read)
 
 	switch {
-	case r.Features() < entry.Level6:
-		return nil, window.InField(field, entry.ErrNeedsLevel6)
 	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
 		return nil, window.InField(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
 	case len(hosts) == 0:

@@ -9,15 +9,13 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 )
 
-// From Level6 on, the voters coordinate an installation: its hosts take turns, the canary and the
+// The voters coordinate an installation: its hosts take turns, the canary and the
 // others get the same versions, and the result considers the reports of both.
-func TestPatchLevel(t *testing.T) {
+func TestVotersCoordinateAnInstallation(t *testing.T) {
 	install := task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}}
 	start := func(w *world, tasks ...task) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 		w.put("ada", tasks...)
 		w.tick(time.Hour)
 	}
@@ -78,9 +76,6 @@ func TestUnrunnablePatchTasks(t *testing.T) {
 		}
 	}
 
-	// Reference hosts need Level6.
-	check("on all voters", task{Like: new(named("c"))})
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	testcheck.NoError(t, problem(task{Like: new(named("c"))}))
 
 	check("Like: no hosts match", task{Like: new(named("gone"))})
@@ -92,71 +87,35 @@ func TestUnrunnablePatchTasks(t *testing.T) {
 	check("requires root", task{RunAs: "www"})
 }
 
-// Voters of 0.5.0 lack this baseline, so the others must fail the task like them until all are upgraded.
-func TestNewPredefinedBaselineNeedsTheLevel(t *testing.T) {
-	start := func(w *world, level uint32) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-		scan := task{Name: "p", Patch: fleet.PatchScan, Baseline: "Fleet-DebianUnattendedUpgrades", Targets: []fleet.WindowTarget{named("a")}}
-		w.put("ada", scan)
-		w.tick(time.Hour)
-	}
+func TestTaskWithAnOptionalBaseline(t *testing.T) {
+	w := newWorld(t)
+	w.put("ada", task{Name: "p", Patch: fleet.PatchScan, Baseline: "Fleet-DebianUnattendedUpgrades", Targets: targets{named("a")}})
 
-	scenarios(t, map[string]func(*world){
-		"beside voters of 0.5.0": func(w *world) {
-			start(w, entry.Level8-1)
-			w.want("Failed: p[] Failed", `baseline "Fleet-DebianUnattendedUpgrades" not found`)
-		},
-		"at level 8": func(w *world) {
-			start(w, entry.Level8)
-			w.want("InProgress: p[a] InProgress")
-		},
-	})
+	w.tick(time.Hour)
+
+	w.want("InProgress: p[a] InProgress")
 }
 
-// Likewise, they lack the version of the hardening scan that takes a tailoring file.
-func TestNewBuiltInVersionNeedsTheLevel(t *testing.T) {
-	start := func(w *world, level uint32, document string) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-		parameters := map[string][]string{"content": {"ds"}, "profile": {"web"}, "tailoring": {"web.xml"}}
-		w.put("ada", task{Name: "p", Document: document, Parameters: parameters, Targets: []fleet.WindowTarget{named("a")}})
-		w.tick(time.Hour)
-	}
+// Only the second version of the hardening scan takes a tailoring file.
+func TestTaskGetsTheBuiltInVersionForItsParameters(t *testing.T) {
+	w := newWorld(t)
+	parameters := map[string][]string{"content": {"ds"}, "profile": {"web"}, "tailoring": {"web.xml"}}
+	w.put("ada", task{Name: "p", Document: "Fleet-HardeningScan", Parameters: parameters, Targets: targets{named("a")}})
 
-	scenarios(t, map[string]func(*world){
-		"beside voters of 0.5.0": func(w *world) {
-			start(w, entry.Level8-1, "Fleet-HardeningScan")
-			w.want("Failed: p[] Failed", "tailoring")
-		},
-		"by its number": func(w *world) {
-			start(w, entry.Level8-1, "Fleet-HardeningScan:2")
-			w.want("Failed: p[] Failed", "not found in this release")
-		},
-		"at level 8": func(w *world) {
-			start(w, entry.Level8, "Fleet-HardeningScan")
-			w.want("InProgress: p[a] InProgress")
-		},
-	})
+	w.tick(time.Hour)
+
+	w.want("InProgress: p[a] InProgress")
 }
 
 // A canary's snapshot lacks a repository. The other host is still patched, but the run is no success.
 func TestIncompleteSnapshot(t *testing.T) {
-	run := func(w *world, level uint32) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-		w.put("ada", task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}})
-		w.tick(time.Hour)
-		for _, w.reason = range []string{"canary; not fully patched: incomplete snapshot: it lacks epel", ""} {
-			w.succeed()
-		}
+	w := newWorld(t)
+	w.put("ada", task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: targets{named("a", "b")}})
+	w.tick(time.Hour)
+
+	for _, w.reason = range []string{"canary; not fully patched: incomplete snapshot: it lacks epel", ""} {
+		w.succeed()
 	}
 
-	scenarios(t, map[string]func(*world){
-		"beside voters of 0.5.0": func(w *world) {
-			run(w, entry.Level8-1)
-			w.want("Success: p[a] Success, p[b] Success", "1 not fully patched")
-		},
-		"at level 8": func(w *world) {
-			run(w, entry.Level8)
-			w.want("Incomplete: p[a] Success, p[b] Incomplete", "the snapshot is incomplete for 1")
-		},
-	})
+	w.want("Incomplete: p[a] Success, p[b] Incomplete", "the snapshot is incomplete for 1")
 }

@@ -6,9 +6,6 @@ package engine
 //
 // A host can succeed without being fully patched, for example if it still needs a reboot. It reports
 // that in the remark of its row.
-//
-// Voters of different releases must compute identical records, so newer behavior depends on the
-// fleet's feature level, r.Features.
 
 import (
 	"fmt"
@@ -16,7 +13,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -24,7 +20,7 @@ import (
 // hosts left incomplete.
 func (r *taskRun) noteIncompletePatching(last *fleet.ExecutionStep) {
 	stepsFollow := last.Canaries || last.More // the task still has other hosts
-	if r.Features() < entry.Level6 || !last.Installs || stepsFollow {
+	if !last.Installs || stepsFollow {
 		return
 	}
 	gaps := r.patchGapsOf(last.Task)
@@ -33,13 +29,13 @@ func (r *taskRun) noteIncompletePatching(last *fleet.ExecutionStep) {
 	passed := last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete
 	if passed && len(gaps.unmatched) > 0 {
 		last.Status = fleet.ExecutionFailed
-		last.ReasonCode = r.storedCode(fleet.PatchesUnmatched)
+		last.ReasonCode = fleet.PatchesUnmatched
 		reasons = append(reasons, "--only "+strings.Join(gaps.unmatched, ",")+fleet.ReasonUnmatched)
 	}
 	if n := gaps.incomplete; n > 0 {
 		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
 	}
-	if n := gaps.snapshots; n > 0 && r.Features() >= entry.Level8 {
+	if n := gaps.snapshots; n > 0 {
 		if last.Status == fleet.ExecutionSuccess {
 			last.Status = fleet.ExecutionIncomplete
 		}
@@ -73,7 +69,7 @@ func (r *taskRun) patchGapsOf(task string) (gaps patchGaps) {
 			if row.State != fleet.Success {
 				continue
 			}
-			remark := r.remarkOf(&row)
+			remark := row.Remark()
 			if remark.Left != "" {
 				gaps.incomplete++
 			}
@@ -100,14 +96,6 @@ func commonPatterns(lists [][]string) (common []string) {
 		}
 	}
 	return common
-}
-
-// remarkOf returns the remark of a host's successful installation, in a way that all voters support.
-func (r *taskRun) remarkOf(row *fleet.Invocation) fleet.PatchRemark {
-	if r.Features() < entry.Level7 {
-		return fleet.ParseLevel6PatchRemark(row.Reason)
-	}
-	return row.Remark()
 }
 
 // mayInstallPatches reports whether an execution can have tasks that install patches.

@@ -35,7 +35,6 @@ func TestRunbookPutsParameter(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.raiseLevel()
 			w.parameter("/app/v", "1")
 			w.parameter("/other", "1")
 			w.define("ada", definition.Parameter, "/app/secret", "x", definition.ParameterType, definition.TypeSecureString)
@@ -66,7 +65,6 @@ func TestRunbookPutsParameter(t *testing.T) {
 // it.
 func TestParameterOfRunIsVerified(t *testing.T) {
 	w := newFleet(t)
-	w.raiseLevel()
 	w.define("ada", fleet.RunbookType, "r", book(putStep("Name: /app/v, Value: signed")))
 	w.signal("ada", w.startSignal("r", fleet.RunbookInput{}))
 

@@ -5,27 +5,32 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
-// From Level8, the voters mark a command whose value an older host would run as code, so that
-// such a host rejects it. The sender's role need not allow the marker.
-func TestOlderHostsRejectValuesThatNeedQuoting(t *testing.T) {
+func TestValueInSingleQuotesIsAccepted(t *testing.T) {
+	w := newWorld(t)
+	w.define("ada", "Document", "say", `{"schemaVersion":"2.2","parameters":{"To":{"type":"String"}},
+		"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["echo '{{ To }}'"]}}]}`)
+	content := hourly(task{Document: "say", FollowDocuments: true, Parameters: map[string][]string{"To": {"#ops"}}})
+
+	testcheck.NoError(t, Check(w.view(), content, w.view().Operator("ada")))
+}
+
+// The voters mark a command whose value needs quoting, as those of the previous release do. The
+// sender's role need not allow the marker.
+func TestValuesThatNeedQuotingAreMarked(t *testing.T) {
 	const job = "schemaVersion: '2.2'\nparameters: {V: {type: String}}\n" +
 		"mainSteps: [{action: 'fleet:cron', name: a, inputs: {name: a, schedule: '@daily', command: 'echo {{ V }}'}}]"
 	for _, c := range []struct {
-		level uint32
 		value string
 		want  bool
 	}{
-		{entry.Level8 - 1, "a; reboot", false},
-		{entry.Level8, "a; reboot", true},
-		{entry.Level8, "a b", false},
+		{"a; reboot", true},
+		{"a b", false},
 	} {
 		w := newWorld(t)
-		w.write(func(txn *state.Txn) { txn.SetFeatures(c.level, w.stamp()) })
 		w.define("ada", "Document", "job", job)
 		allowed := fleet.DocumentRule{Name: "job", SHA256: []string{fleet.Sum([]byte(job)).String()}, Parameters: map[string][]string{"V": {}}}
 		w.role("jobs", fleet.AccessRole{Rules: []fleet.AccessRule{
@@ -37,7 +42,7 @@ func TestOlderHostsRejectValuesThatNeedQuoting(t *testing.T) {
 		w.runbook("wes", "{name: one, action: 'aws:runCommand', inputs: {DocumentName: job, InstanceIds: [a], Parameters: {V: '"+c.value+"'}}}")
 
 		if got := bytes.Contains(w.command().Parameters, []byte(fleet.CanQuote)); got != c.want {
-			t.Errorf("at level %d, %q is marked: %t, want %t", c.level, c.value, got, c.want)
+			t.Errorf("%q is marked: %t, want %t", c.value, got, c.want)
 		}
 	}
 }

@@ -2,9 +2,6 @@ package engine
 
 // This file answers a runbook's calls of the SSM operations DescribeInstanceInformation and
 // ListTagsForResource. A run sees only the hosts that its owner may read.
-//
-// Several voters compute each response, and must get the same one even if their releases differ.
-// Newer behavior therefore depends on the fleet's feature level, r.Features.
 
 import (
 	"cmp"
@@ -20,21 +17,12 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/tagkey"
 	"fleet/node/ssm"
-	"fleet/raftfsm/entry"
 )
 
 const describeHosts = "DescribeInstanceInformation"
 
 // patchGroupTag is SSM's name for the label definition.PatchGroup.
 const patchGroupTag = "Patch Group"
-
-// labelKey returns the label for a key in a runbook, which can also be the key of a tag.
-func (r *runbookRun) labelKey(key string) string {
-	if r.Features() < entry.Level6 {
-		return key
-	}
-	return tagkey.Either(key)
-}
 
 // readableHosts returns the hosts with the given IDs or names that the owner may read, sorted by ID.
 func (r *runbookRun) readableHosts(names ...string) []*fleet.Node {
@@ -165,7 +153,7 @@ func (q *hostQuery) allowsPing(status string) bool {
 }
 
 // parseHostQuery combines both filter lists of a request.
-func (r *runbookRun) parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
+func parseHostQuery(req *ssm.DescribeInstanceInformationRequest, activations *ssmview.Activations) (*hostQuery, error) {
 	filters := req.Filters
 	for _, f := range req.InstanceInformationFilterList {
 		filters = append(filters, ssm.InstanceInformationStringFilter{Key: f.Key, Values: f.ValueSet})
@@ -174,10 +162,10 @@ func (r *runbookRun) parseHostQuery(req *ssm.DescribeInstanceInformationRequest,
 	q := &hostQuery{}
 	for _, f := range filters {
 		if key, isTag := strings.CutPrefix(f.Key, "tag:"); isTag {
-			f.Key = "tag:" + r.labelKey(key)
+			f.Key = "tag:" + tagkey.Either(key)
 		} else if f.Key == "tag-key" {
 			for i, key := range f.Values {
-				f.Values[i] = r.labelKey(key)
+				f.Values[i] = tagkey.Either(key)
 			}
 		}
 		if err := q.add(f.Key, f.Values, activations); err != nil {
@@ -189,7 +177,7 @@ func (r *runbookRun) parseHostQuery(req *ssm.DescribeInstanceInformationRequest,
 
 func (r *runbookRun) describeInstances(req *ssm.DescribeInstanceInformationRequest) (any, error) {
 	activations := &ssmview.Activations{View: r.View}
-	q, err := r.parseHostQuery(req, activations)
+	q, err := parseHostQuery(req, activations)
 	if err != nil {
 		return nil, err
 	}
@@ -217,9 +205,7 @@ func (r *runbookRun) describeInstances(req *ssm.DescribeInstanceInformationReque
 
 		info := instance{InstanceInformation: ssmview.Instance(n, activations)}
 		info.PingStatus = ping
-		if r.Features() >= entry.Level6 {
-			info.PlatformType = r.in.Platform(n.ID)
-		}
+		info.PlatformType = r.in.Platform(n.ID)
 		list = append(list, info)
 	}
 	return map[string]any{"InstanceInformationList": list}, nil
@@ -276,10 +262,8 @@ func (r *runbookRun) listTags(req *ssm.ListTagsForResourceRequest) (any, error) 
 	}
 
 	tags := ssmview.Tags(n.Labels)
-	if r.Features() >= entry.Level6 {
-		for i := range tags {
-			tags[i].Key = tagkey.Unescape(tags[i].Key)
-		}
+	for i := range tags {
+		tags[i].Key = tagkey.Unescape(tags[i].Key)
 	}
 	return ssm.ListTagsForResourceResult{TagList: tags}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/runbook"
@@ -68,7 +69,7 @@ func (r *runbookRun) reportsMayLag(hosts []*fleet.Node) bool {
 		if c.Ended <= r.in.Stamp-int64(ReportDelay) {
 			continue
 		}
-		if !isPatchDocument(r.View, c.DocumentName) && !IsPatchInstall(r.View, c) {
+		if !document.Patches(c.DocumentName) && !IsPatchInstall(r.View, c) {
 			continue
 		}
 		for _, n := range hosts {

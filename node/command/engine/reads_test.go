@@ -64,7 +64,10 @@ func (r *reader) read(api, request string) (runbook.Value, error) {
 		r.asked = append(r.asked, r.view().NodeName(id))
 		return r.view().NodeName(id) == r.offline
 	}
-	reading := newRunbookRun(&run{View: r.view(), owner: owner, in: Input{Time: r.now.UnixNano(), Offline: offline}})
+	platform := func(id fleet.NodeID) string { return r.platforms[r.view().NodeName(id)] }
+
+	in := Input{Time: r.now.UnixNano(), Offline: offline, Platform: platform}
+	reading := newRunbookRun(&run{View: r.view(), owner: owner, in: in})
 	return reading.read(api, data)
 }
 

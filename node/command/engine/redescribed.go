@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"fleet/node/spec/association"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -27,7 +26,7 @@ func (r *associationRun) keptRevision() string {
 // activeWithSameUses returns the active rollout if it read the same definitions as r.uses, which must be final.
 func (r *associationRun) activeWithSameUses() *state.Execution {
 	active := r.Rollouts(r.e.Name).Active
-	if r.Features() < entry.Level8 || active == nil || !slices.Equal(active.Uses, r.uses) {
+	if active == nil || !slices.Equal(active.Uses, r.uses) {
 		return nil
 	}
 	return active

@@ -4,28 +4,23 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 // An association has run once, and is edited. Only an edit that cannot affect its runs sends no command.
 func TestEditOfAnAssociationThatRunsOnce(t *testing.T) {
-	const level, once = entry.Level8, fleet.ScheduleOnce
+	const once = fleet.ScheduleOnce
 	for name, test := range map[string]struct {
-		level         uint32
 		first, edited desired
 		runs          bool
 	}{
-		"description":  {level, desired{Schedule: once}, desired{Schedule: once, Description: "new"}, false},
-		"severity":     {level, desired{Schedule: once}, desired{Schedule: once, ComplianceSeverity: "LOW"}, false},
-		"at boot":      {level, desired{Schedule: "boot"}, desired{Schedule: "boot", Description: "new"}, false},
-		"script too":   {level, desired{Schedule: once}, desired{Schedule: once, Description: "new", Script: "date"}, true},
-		"recurring":    {level, desired{}, desired{Description: "new"}, true},
-		"older voters": {level - 1, desired{Schedule: once}, desired{Schedule: once, Description: "new"}, true},
+		"description": {desired{Schedule: once}, desired{Schedule: once, Description: "new"}, false},
+		"severity":    {desired{Schedule: once}, desired{Schedule: once, ComplianceSeverity: "LOW"}, false},
+		"at boot":     {desired{Schedule: "boot"}, desired{Schedule: "boot", Description: "new"}, false},
+		"script too":  {desired{Schedule: once}, desired{Schedule: once, Description: "new", Script: "date"}, true},
+		"recurring":   {desired{}, desired{Description: "new"}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.write(func(txn *state.Txn) { txn.SetFeatures(test.level, w.stamp()) })
 			w.associate("ada", test.first)
 			w.pass()
 			before := w.view().Rollouts("s").Active.Revision
@@ -59,7 +54,6 @@ func TestEditOfAnAssociationThatRunsOnce(t *testing.T) {
 // Hosts may not have the active version after a failed change, so going back to it is a real rollout.
 func TestNewDescriptionAfterAFailedRollout(t *testing.T) {
 	w := newWorld(t)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, w.stamp()) })
 	w.associate("ada", desired{Schedule: fleet.ScheduleOnce})
 	w.pass()
 	w.associate("ada", desired{Schedule: fleet.ScheduleOnce, Script: "false"})
@@ -75,7 +69,6 @@ func TestNewDescriptionAfterAFailedRollout(t *testing.T) {
 // A value that changes together with the description must still reach the hosts.
 func TestNewDescriptionWithANewValue(t *testing.T) {
 	w := newWorld(t)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, w.stamp()) })
 	w.parameter("/motd", "old")
 	parameters := map[string][]string{"Path": {"/etc/motd"}, "Content": {"{{ssm:/motd}}"}}
 	a := desired{Schedule: fleet.ScheduleOnce, Document: "Fleet-File", Parameters: parameters}

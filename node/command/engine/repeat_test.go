@@ -4,13 +4,12 @@ import (
 	"testing"
 
 	"fleet/node/lib/wire"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // A leader asks for the record of a running runbook again. Only its sequence number changes.
 func TestRepeatChangesNothing(t *testing.T) {
-	w := newWorldAt(t, entry.Level8)
+	w := newWorld(t)
 	w.runbook("ada", shell("job", "a", "true"))
 	want := w.execution().Execution
 	want.Sequence++
@@ -25,7 +24,7 @@ func TestRepeatChangesNothing(t *testing.T) {
 // A forged snapshot has brought a record that the current voters did not sign. A leader cannot get their
 // signatures by asking them to repeat it.
 func TestRepeatNeedsAnEndorsedRecord(t *testing.T) {
-	w := newWorldAt(t, entry.Level8)
+	w := newWorld(t)
 	w.runbook("ada", shell("job", "a", "true"))
 	forged := *w.execution()
 	forged.Signatures = nil

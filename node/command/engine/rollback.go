@@ -1,7 +1,7 @@
 package engine
 
 // This file decides which steps of a runbook a stop waits for. They are those that the runbook marks as
-// Cleanup and, from feature level 8, those of a rollback.
+// Cleanup, and those of a rollback.
 //
 // onFailure does not only start rollbacks. It also chooses an alternative, tries again, or skips ahead, and a
 // stop must still end all of that. So a rollback begins only when a critical step fails, and ends where
@@ -12,7 +12,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 )
 
 // isProtected reports whether a stop waits for s, which is running or about to start.
@@ -23,7 +22,7 @@ func (r *runbookRun) isProtected(s *runbook.Step) bool {
 // isRollback reports whether s, which is running or about to start, is part of a rollback.
 func (r *runbookRun) isRollback(s *runbook.Step) bool {
 	failed := r.e.Run.Failure != ""
-	if !failed || r.Features() < entry.Level8 {
+	if !failed {
 		return false
 	}
 

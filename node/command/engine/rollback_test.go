@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 )
 
 // A step fails, its onFailure starts a rollback, and an operator stops the run. The rollback finishes,
@@ -45,7 +44,7 @@ func TestStopLetsARollbackFinish(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorldAt(t, entry.Level8)
+			w := newWorld(t)
 			w.runbook("ada", tc.steps...)
 			w.report(fleet.Failed, "a")
 
@@ -59,32 +58,30 @@ func TestStopLetsARollbackFinish(t *testing.T) {
 	}
 }
 
-// An operator stops a run after a failure, and the step that is running is cancelled. From level 8, a
-// critical failure decides the result.
+// An operator stops a run after a failure, and the step that is running is cancelled. A critical failure
+// decides the result.
 func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 	more := shell("more", "b", "true", "isEnd: true")
 	undo := shell("undo", "a", "true")
 	withRollback := []string{shell("deploy", "a", "true", "onFailure: 'step:undo'"), more, undo}
 
 	for name, tc := range map[string]struct {
-		level uint32
 		steps []string
 		stop  func(*world)
 		want  string
 	}{
-		"a rollback, by force":      {entry.Level8, withRollback, (*world).forceStop, "Failed: deploy[a] Failed, undo[a] Cancelled"},
-		"a rollback, below level 8": {entry.Level8 - 1, withRollback, (*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled"},
+		"a rollback, by force": {withRollback, (*world).forceStop, "Failed: deploy[a] Failed, undo[a] Cancelled"},
 		"the alternative to a step that is not critical": {
-			entry.Level8, []string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
+			[]string{shell("deploy", "a", "true", "onFailure: 'step:undo'", "isCritical: false"), more, undo},
 			(*world).stopRun, "Cancelled: deploy[a] Failed, undo[a] Cancelled",
 		},
 		"another try": {
-			entry.Level8, []string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
+			[]string{shell("deploy", "a", "true", "onFailure: 'step:deploy'")},
 			(*world).stopRun, "Failed: deploy[a] Failed, deploy[a] Cancelled",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorldAt(t, tc.level)
+			w := newWorld(t)
 			w.runbook("ada", tc.steps...)
 			w.report(fleet.Failed, "a")
 			w.report(fleet.InProgress, "a")
@@ -99,7 +96,7 @@ func TestStopCancelsWhatIsNoRollback(t *testing.T) {
 
 // A run is stopped during a cleanup step, and the cleanup step that follows still changes its label.
 func TestCleanupStepChangesALabelAfterAStop(t *testing.T) {
-	w := newWorldAt(t, entry.Level8)
+	w := newWorld(t)
 	w.runbook("ada", shell("undo", "a", "true", "isCleanup: true"), addLabel(", isCleanup: true"))
 
 	w.stopRun()

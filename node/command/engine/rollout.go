@@ -18,9 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/association"
-	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -254,41 +252,10 @@ func (r *associationRun) reasonToSkipRollout(task *fleet.WindowTask, b *bound) (
 	return "", "", nil
 }
 
-// rolloutHosts returns as many of a step's hosts as one command can name. Below entry.Level6, the
-// voters cannot split them over several commands. The first step always keeps its canaries. The hosts
-// that are left out apply the revision once it is active.
-func (r *associationRun) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
-	var canaries []*fleet.Node
-	if first {
-		const installs = false                          // the hosts of a patch installation are never limited
-		canaries, _ = r.canaries(task, hosts, installs) // nextCommand reports the error
-	}
-
-	room := entry.MaxTargetNodes - len(canaries)
-	if commandbuild.NeedsBaselines(b.req) { // leave room for the baselines, which list each host a second time
-		room -= entry.MaxTargetNodes / 2
-	}
-
-	var kept []*fleet.Node
-	for _, n := range hosts {
-		switch {
-		case slices.Contains(canaries, n):
-			kept = append(kept, n)
-		case room > 0:
-			kept = append(kept, n)
-			room--
-		}
-	}
-	return kept
-}
-
 // CheckAssociation is Check for a valid association.
 func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator) error {
 	r := newAssociationRun(&run{View: v, owner: owner, in: Input{Offline: func(fleet.NodeID) bool { return false }}})
 	r.setAssociation(a)
-	if r.isAssociationInstall() && v.Features() < entry.Level6 {
-		return window.InField("Patch", entry.ErrNeedsLevel6)
-	}
 	if err := r.check(); err != nil {
 		return association.WithoutTask(err)
 	}

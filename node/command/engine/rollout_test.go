@@ -413,8 +413,7 @@ func TestChangedDefinitionsAreRolledOut(t *testing.T) {
 	})
 }
 
-// Below Level6, an association can only scan for patches. At any level, it cannot install them through
-// another document, even if a parameter changes later.
+// An association cannot install patches through another document, even if a parameter changes later.
 func TestAssociationsNeverInstallPatches(t *testing.T) {
 	const patcher = `{"schemaVersion":"2.2","parameters":{"Do":{"type":"String","default":"{{ssm:/do}}"}},
 		"mainSteps":[{"action":"aws:runDocument","name":"s",
@@ -423,7 +422,7 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 	check := func(a desired) error { return CheckAssociation(w.view(), complete(a), w.view().Operator("ada")) }
 
 	install := desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}}
-	testcheck.Error(t, check(install), fleet.Conflict, "requires release 0.4.0")
+	testcheck.NoError(t, check(install))
 
 	// A parameter chooses the operation, and is harmless at first.
 	w.define("ada", "Document", "patcher", patcher)
@@ -435,19 +434,17 @@ func TestAssociationsNeverInstallPatches(t *testing.T) {
 
 	// When it changes, no rollout starts, and the hosts keep scanning.
 	w.parameter("/do", fleet.PatchInstall)
-	testcheck.Error(t, check(nested), fleet.Invalid, "not install")
-	testcheck.Error(t, w.obstacle, fleet.Invalid, "not install")
+	testcheck.Error(t, check(nested), fleet.Invalid, "through another document")
+	testcheck.Error(t, w.obstacle, fleet.Invalid, "through another document")
 	w.want(passed)
 	w.wantJob("a", "/do\nScan")
 
 	// Apply stores any content that an operator signed.
-	w.associate("ada", desired{Patch: fleet.PatchInstall})
+	nested.Parameters = map[string][]string{"Do": {fleet.PatchInstall}}
+	w.associate("ada", nested)
 	w.rerun("ada")
-	w.want("Failed", "not install")
+	w.want("Failed", "through another document")
 	w.wantKept(allKeep1)
-
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
-	testcheck.Error(t, check(nested), fleet.Invalid, "through another document")
 }
 
 // Hosts trust the association parameter in a derived command, so only rollouts may set it.
@@ -469,7 +466,7 @@ func TestOnlyRolloutsCarryTheMark(t *testing.T) {
 	}
 }
 
-// One command cannot list every host, and an oversized entry would block the rollout forever.
+// A rollout reaches more hosts than the Targets of a request can list. An oversized entry would block it forever.
 func TestRolloutInALargeFleet(t *testing.T) {
 	for name, a := range map[string]desired{"script": {Script: strings.Repeat("x", 60<<10)}, "scan": {Patch: fleet.PatchScan}} {
 		t.Run(name, func(t *testing.T) {
@@ -489,9 +486,10 @@ func TestRolloutInALargeFleet(t *testing.T) {
 			w.want(canaryRuns)
 			w.succeed()
 
-			if n := len(w.command().Targets); n > entry.MaxTargetNodes || n < entry.MaxTargetNodes/2 {
-				t.Errorf("the second step has %d hosts, want %d to %d", n, entry.MaxTargetNodes/2, entry.MaxTargetNodes)
+			if got, want := len(w.command().Targets), w.view().NodeCount()-1; got != want {
+				t.Errorf("the second step has %d hosts, want the other %d", got, want)
 			}
+			w.succeed()
 			w.wantKept(allKeep1)
 		})
 	}

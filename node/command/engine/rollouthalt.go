@@ -13,7 +13,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
-	"fleet/raftfsm/entry"
 )
 
 const (
@@ -27,7 +26,7 @@ const stallTime = 10 * time.Minute
 // lastRolloutCommand returns the command that the rules in this file apply to, or nil. A rollout
 // has one task, so only its last step can be open.
 func (r *associationRun) lastRolloutCommand() *fleet.Command {
-	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 || r.Features() < entry.Level7 {
+	if r.e.Type != fleet.AssociationType || len(r.e.Steps) == 0 {
 		return nil
 	}
 	step := &r.e.Steps[len(r.e.Steps)-1]

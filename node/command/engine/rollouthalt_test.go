@@ -12,7 +12,10 @@ import (
 // loseCanary starts a rollout whose canary goes offline during its run.
 func (w *world) loseCanary() {
 	w.associate("ada", desired{})
+	w.report(fleet.Staged, "a")
+	w.releaseStaged()
 	w.report(fleet.InProgress, "a")
+
 	w.offline = "a"
 	w.tick(0)
 	w.want(canaryRuns)
@@ -21,31 +24,22 @@ func (w *world) loseCanary() {
 // A rollout that was replaced or paused does not wait for a host that went offline during its run, because
 // that would block the next rollout.
 func TestHaltedRolloutLeavesOfflineHosts(t *testing.T) {
-
 	scenarios(t, map[string]func(*world){
 		"a newer version starts": func(w *world) {
-			w.raiseToDrainLevel()
 			w.loseCanary()
 			w.associate("ada", desired{Script: "date"})
 			w.want("InProgress: apply[b] InProgress")
 			w.wantKept("")
 		},
 		"pause and resume": func(w *world) {
-			w.raiseToDrainLevel()
 			w.loseCanary()
 			w.pause()
 			w.resume()
 			w.want("InProgress: apply[b] InProgress")
 		},
 		"an online host is awaited": func(w *world) {
-			w.raiseToDrainLevel()
 			w.loseCanary()
 			w.offline = ""
-			w.associate("ada", desired{Script: "date"})
-			w.want(canaryRuns)
-		},
-		"older voters keep waiting": func(w *world) {
-			w.loseCanary()
 			w.associate("ada", desired{Script: "date"})
 			w.want(canaryRuns)
 		},
@@ -72,7 +66,6 @@ func (w *world) rejectAfterCanary(maxErrors string) (waiting int) {
 func TestRejectionHaltsRollout(t *testing.T) {
 	scenarios(t, map[string]func(*world){
 		"no failure is tolerated": func(w *world) {
-			w.raiseToDrainLevel()
 			if waiting := w.rejectAfterCanary("0"); waiting > 0 {
 				w.t.Fatalf("%d hosts will still start, want 0", waiting)
 			}
@@ -83,13 +76,7 @@ func TestRejectionHaltsRollout(t *testing.T) {
 			w.wantIdle()
 		},
 		"one is tolerated": func(w *world) {
-			w.raiseToDrainLevel()
 			if w.rejectAfterCanary("1") == 0 {
-				w.t.Error("no host is waiting, want the rollout to continue")
-			}
-		},
-		"older voters continue": func(w *world) {
-			if w.rejectAfterCanary("0") == 0 {
 				w.t.Error("no host is waiting, want the rollout to continue")
 			}
 		},
@@ -98,7 +85,6 @@ func TestRejectionHaltsRollout(t *testing.T) {
 
 // loseFirstHost starts a rollout in fleet.ModeSSM. The host "a" goes offline during its run.
 func (w *world) loseFirstHost(schedule, concurrency string) {
-	w.raiseLevel()
 	w.associate("ada", desired{Mode: fleet.ModeSSM, Schedule: schedule, MaxConcurrency: concurrency})
 
 	if c := w.command(); c.Staged() {

@@ -13,7 +13,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -22,7 +21,7 @@ import (
 func valuesToHold(v state.View, name string) (held []fleet.ExecutionUse) {
 	rollouts := v.Rollouts(name)
 	active, last := rollouts.Active, rollouts.Last
-	if v.Features() < entry.Level8 || active == nil || last == nil || last.Activated {
+	if active == nil || last == nil || last.Activated {
 		return nil
 	}
 	if active.Source != v.Newest(fleet.AssociationType, name).Index {

@@ -1,9 +1,8 @@
 package engine
 
-// A command lists its hosts and must fit in a log entry, which limits their number. From
-// entry.Level6, a task with more hosts runs in rounds: consecutive steps, each with a command
-// for some of the hosts. MaxConcurrency and MaxErrors apply to all rounds together. Hosts receive
-// ordinary commands, so older agents need no support for this.
+// A command lists its hosts and must fit in a log entry, which limits their number. A task with more
+// hosts runs in rounds: consecutive steps, each with an ordinary command for some of the hosts.
+// MaxConcurrency and MaxErrors apply to all rounds together.
 
 import (
 	"cmp"
@@ -23,28 +22,17 @@ const (
 	maxRound = 4096
 )
 
-// maxHosts returns how many hosts one command can list.
-func (r *run) maxHosts() int {
-	if r.Features() < entry.Level6 {
-		return entry.MaxTargetNodes
-	}
-	return fleet.MaxHosts
-}
-
-// encode returns req as JSON, addressed to ids. A list that is too long for SSM's InstanceIds is
-// packed in binary form or, if older voters must read it, put in Targets.
-func (r *run) encode(req ssm.SendCommandRequest, ids []string) (_ []byte, err error) {
+// encodeRequest returns req as JSON, addressed to ids. A list that is too long for SSM's InstanceIds
+// is packed in binary form.
+func encodeRequest(req ssm.SendCommandRequest, ids []string) (_ []byte, err error) {
 	listed := struct {
 		*ssm.SendCommandRequest
 		PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
 	}{SendCommandRequest: &req}
 
-	switch {
-	case len(ids) <= entry.MaxInstanceIDs:
+	if len(ids) <= entry.MaxInstanceIDs {
 		req.InstanceIds = ids
-	case r.Features() < entry.Level6:
-		req.Targets = []ssm.Target{{Key: "InstanceIds", Values: ids}}
-	default:
+	} else {
 		listed.PackedInstanceIds, err = entry.PackIDs(ids)
 		if err != nil {
 			return nil, err

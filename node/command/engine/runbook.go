@@ -182,7 +182,7 @@ func (r *runbookRun) endStep(i int, status fleet.ExecutionStatus, err error) {
 		step.Reason = truncateReason(errorWithHint(err))
 	}
 	if errors.Is(err, ErrOutputLost) {
-		step.ReasonCode = r.storedCode(fleet.OutputLost)
+		step.ReasonCode = fleet.OutputLost
 	}
 	if status != fleet.ExecutionSuccess {
 		step.Lock = nil

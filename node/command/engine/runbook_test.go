@@ -431,30 +431,22 @@ func TestForgedResultsAndHostOutput(t *testing.T) {
 	})
 }
 
-// Below Level7, voters must agree with release 0.4.0, which sends the command.
-func TestTrackingLevel(t *testing.T) {
+// A host's output must not become code, even as the argument of a shell function.
+func TestOutputIsTrackedThroughFunctions(t *testing.T) {
 	const stored = "{name: two, action: 'aws:runCommand', inputs: {DocumentName: runs, InstanceIds: [b], Parameters: {x: '{{ one.Output }}'}}}"
 	inline := shell("two", "b", `f() { $1; }; f "{{ one.Output }}"`)
 
-	start := func(w *world, level uint32, step string) {
-		w.must(&entry.Features{Stamp: w.stamp(), Level: level})
-		w.define("ada", "Document", "runs", `{"schemaVersion":"2.2","parameters":{"x":{"type":"String"}},
-			"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["f() { $1; }; f {{ x }}"]}}]}`)
-		w.runbook("ada", shell("one", "a", "true"), step)
-		w.output = "reboot"
-		w.succeed()
-	}
-
 	for name, step := range map[string]string{"inline": inline, "stored": stored} {
-		scenarios(t, map[string]func(*world){
-			name + " below the level": func(w *world) {
-				start(w, entry.Level7-1, step)
-				w.want("InProgress: one[a] Success, two[b] InProgress")
-			},
-			name + " at the level": func(w *world) {
-				start(w, entry.Level7, step)
-				w.want("Failed: one[a] Success, two[] Failed", "$1 comes from a host")
-			},
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.define("ada", "Document", "runs", `{"schemaVersion":"2.2","parameters":{"x":{"type":"String"}},
+				"mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["f() { $1; }; f {{ x }}"]}}]}`)
+			w.runbook("ada", shell("one", "a", "true"), step)
+
+			w.output = "reboot"
+			w.succeed()
+
+			w.want("Failed: one[a] Success, two[] Failed", "$1 comes from a host")
 		})
 	}
 }
@@ -511,6 +503,7 @@ func TestTemporaryLabels(t *testing.T) {
 // Voters of different releases must derive the same bytes, and the same subject.
 func TestGoldenRun(t *testing.T) {
 	w := newWorld(t)
+	w.setLevel(entry.MinLevel)
 	w.operator("eve")
 	w.runbook("ada", shell("ask", "a", "cat state"), approve("eve"), shell("use", "b", `echo "{{ ask.Output }}"`),
 		"{name: mark, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: AddTagsToResource, "+
@@ -568,12 +561,16 @@ func TestEventDuringARun(t *testing.T) {
 	}
 }
 
-// Below Level6, voters must agree with release 0.3.0.
-func TestRunbookLevel(t *testing.T) {
-	timeOut := func(w *world) {
-		w.runbook("ada", shell("slow", "a", "true"))
-		w.report(fleet.ExecutionTimedOut, "a")
-	}
+func TestStepTimesOutWithItsHost(t *testing.T) {
+	w := newWorld(t)
+	w.runbook("ada", shell("slow", "a", "true"))
+
+	w.report(fleet.ExecutionTimedOut, "a")
+
+	w.want("TimedOut: slow[a] TimedOut")
+}
+
+func TestRunbookReadsPlatformType(t *testing.T) {
 	read := func(host string) string {
 		return "{name: os, action: 'aws:assertAwsResourceProperty', inputs: {Service: ssm, Api: DescribeInstanceInformation, " +
 			"Filters: [{Key: InstanceIds, Values: [" + host + "]}], " +
@@ -581,29 +578,15 @@ func TestRunbookLevel(t *testing.T) {
 	}
 	w := newWorld(t)
 
-	// That release has no status for a host's timeout, no platform types and no forced stop.
-	timeOut(w)
-	w.want("Failed: slow[a] Failed")
-	w.runbook("ada", read("a"))
-	w.want("Failed: os[] Failed")
-	forcedStop := entry.SignalV1{Action: fleet.SignalForceStop, ExecutionId: w.run}
-	if w.fsm.Try(&entry.Signal{Authority: w.signed("ada", policy.SignalExecution, forcedStop)}).Err == nil {
-		t.Error("a forced stop was accepted below Level6, want an error")
-	}
-
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
-	timeOut(w)
-	w.want("TimedOut: slow[a] TimedOut")
 	w.runbook("ada", read("a"))
 	w.want("Success: os[] Success")
 	w.runbook("ada", read("b")) // it has no inventory
 	w.want("Failed: os[] Failed")
 }
 
-// An older host would ignore Check and make the changes, so the command has a parameter that it rejects.
-func TestOlderHostsRejectAnImpliedCheck(t *testing.T) {
+// Voters of the previous release add the marker, so these must too.
+func TestImpliedCheckIsMarked(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
 	w.define("ada", "Document", "look",
 		"schemaVersion: '2.2'\nparameters: {Check: {type: String}}\nmainSteps: [{action: 'fleet:file', name: a, inputs: {path: /f}}]")
 

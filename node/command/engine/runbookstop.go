@@ -17,7 +17,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -133,13 +132,13 @@ func (r *runbookRun) endStoppedRun() {
 	status := fleet.ExecutionCancelled
 	reason := stopReason(r.View, &r.e)
 	stoppedForStarter := reason == "" // no operator or parent stopped it, so mustStopForStarter did
-	if stoppedForStarter && r.Features() >= entry.Level6 {
+	if stoppedForStarter {
 		status = fleet.ExecutionFailed
 		reason = "it stopped early, because the operator who started it expired or logged out"
 	}
 
 	// Checks and notifications ignore a cancelled run, so a stop must not hide an earlier failure.
-	if r.e.Run.Failure != "" && r.Features() >= entry.Level8 {
+	if r.e.Run.Failure != "" {
 		status = r.e.Run.Failure
 	}
 	r.endRun(status, strings.TrimSuffix(reason+"; "+r.e.Reason, "; "))

@@ -19,14 +19,13 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 )
 
 // stepDelivery is how long a step waits for an offline host. It outlasts a reboot and an election.
 const stepDelivery = "2m"
 
-// outputKey is a bit set in the keys passed to Input.Output, to distinguish them from the keys
-// passed to Input.Doubtful.
+// outputKey is a bit set in the keys passed to Input.Output, to distinguish them from those of
+// Input.Doubtful.
 const outputKey = 1 << 31
 
 // ErrOutputLost is what Input.Output returns once the leader has given up.
@@ -34,12 +33,7 @@ var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
 
 // bindStep binds the command of a step, without its hosts.
 func (r *runbookRun) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
-	tracking := document.TrackIndirect
-	if r.Features() < entry.Level7 {
-		tracking = document.TrackDirect
-	}
-
-	c, err := s.Command(scope, tracking)
+	c, err := s.Command(scope, document.TrackIndirect)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -55,7 +49,7 @@ func (r *runbookRun) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Co
 	if err != nil {
 		return c, b, err // the subject of an approval shows c even if it cannot be bound
 	}
-	return c, b, document.CheckDataWith(b.document, b.req.Parameters, c.Data, tracking)
+	return c, b, document.CheckDataWith(b.document, b.req.Parameters, c.Data, document.TrackIndirect)
 }
 
 // sendStep builds the command of step i, and attaches it to the record.
@@ -87,8 +81,8 @@ func (r *runbookRun) sendStep(i int, s *runbook.Step) error {
 	const forCanaries = false
 	setRateControl(&c.Task, b, forCanaries, len(hosts))
 
-	// Destinations receive output and notifications. Earlier releases ignored them, so a problem with
-	// them must not keep the command from running.
+	// Destinations receive output and notifications. A stored runbook can have invalid ones, so a problem
+	// with them must not keep the command from running.
 	b.req.Destinations, err = r.stepDestinations(s)
 	if err != nil {
 		r.e.Steps[i].Reason = truncateReason("its bucket and topic get nothing: " + err.Error())
@@ -203,7 +197,7 @@ func (r *runbookRun) commandStatus(
 		return fleet.ExecutionCutOff, errStepTimedOut(step)
 	case cancelled:
 		return fleet.ExecutionCancelled, errFinal{errors.New("its command was cancelled")}
-	case onlyTimeouts && r.Features() >= entry.Level6:
+	case onlyTimeouts:
 		return fleet.ExecutionCutOff, err
 	case n.Succeeded == 0 && failures <= tolerated && tolerated > 0:
 		return fleet.ExecutionFailed, fmt.Errorf("%w; %w", err, errNoneSucceeded)

@@ -270,7 +270,7 @@ func (r *run) changedAfter(typ, name, selector string, v *fleet.DefinitionVersio
 
 	// "/name" and "name" are two spellings of a parameter. findReadableDefinition falls back from one
 	// to the other, so removing the other one may have redirected the reference to v.
-	if typ == definition.Parameter && r.Features() >= entry.Level6 {
+	if typ == definition.Parameter {
 		other := r.Definition(typ, definition.OtherSpelling(name))
 		if other != nil && other.Newest().Removed && other.Newest().Index > index {
 			return true

@@ -4,7 +4,7 @@ package engine
 // all of the work. A shortfall is a way in which that is false, such as a failure that a runbook
 // tolerates, or a host that skipped every step.
 //
-// From entry.Level8, a window or runbook with a shortfall ends as Incomplete, with Tolerated set.
+// A window or runbook with a shortfall ends as Incomplete, with Tolerated set.
 // The run that started it continues as after a success, and then has that shortfall too.
 
 import (
@@ -14,13 +14,11 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 )
 
 // reportsShortfalls is false for associations and ad hoc rollouts, which judge their hosts by other rules.
 func (r *run) reportsShortfalls() bool {
-	isWindowOrRunbook := r.e.Type == fleet.WindowType || r.e.Type == fleet.RunbookType
-	return isWindowOrRunbook && r.Features() >= entry.Level8
+	return r.e.Type == fleet.WindowType || r.e.Type == fleet.RunbookType
 }
 
 // reportShortfalls corrects the hosts, reason and status of a run that has just ended. hosts has

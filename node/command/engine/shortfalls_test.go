@@ -59,19 +59,18 @@ func (w *world) rejoin(name string) {
 	w.write(func(txn *state.Txn) { txn.PutNode(&fleet.Node{ID: nodeID("d"), Name: name, Key: key("d").Public()}) })
 }
 
-// A shortfallCase is a run that release 0.5.0 calls a success. reason is empty if it really is one.
+// A shortfallCase is a run that SSM calls a success. reason is empty if it really is one.
 type shortfallCase struct {
 	play   func(*world)
 	hosts  fleet.HostCounts
 	reason string
 }
 
-// checkShortfalls plays each case at the feature level that reports shortfalls, and at the one before.
+// checkShortfalls plays each case, and compares the result of its run.
 func checkShortfalls(t *testing.T, cases map[string]shortfallCase) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level8})
 			c.play(w)
 
 			want := fleet.ExecutionIncomplete
@@ -81,14 +80,6 @@ func checkShortfalls(t *testing.T, cases map[string]shortfallCase) {
 			e := w.execution()
 			if e.Status != want || !e.Passed() || e.Hosts.Counts != c.hosts || (c.reason != "" && e.Reason != c.reason) {
 				t.Errorf("got  %s %+v %q\nwant %s %+v %q, which passes", e.Status, e.Hosts.Counts, e.Reason, want, c.hosts, c.reason)
-			}
-
-			// Voters of release 0.5.0 must be able to sign the same record.
-			old := newWorld(t)
-			old.must(&entry.Features{Stamp: old.stamp(), Level: entry.Level8 - 1})
-			c.play(old)
-			if e := old.execution(); e.Status != fleet.ExecutionSuccess || e.Tolerated {
-				t.Errorf("below the feature level, got %s %q, want Success", e.Status, e.Reason)
 			}
 		})
 	}
@@ -295,7 +286,6 @@ func TestRunbookCountsHostsAndSteps(t *testing.T) {
 // A backup that every host skipped has not succeeded, so the task that depends on it must not start.
 func TestSkippedTaskStopsTheWindow(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level8})
 	w.startWindow(task{Name: "backup", Targets: roleWeb, StopOnFailure: true}, task{Name: "migrate", Targets: roleWeb, Priority: 2})
 
 	w.succeedWith(skippedEveryStep, "ab")

@@ -6,10 +6,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
 )
-
-func (w *world) raiseLevel() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel}) }
 
 // SSM's user guide, "About targets and rate controls in State Manager associations": an association
 // runs at once when it is created or updated, and "error thresholds are enforced for the current interval".
@@ -18,7 +15,6 @@ func TestAssociationFollowsSSM(t *testing.T) {
 	limited := desired{Mode: fleet.ModeSSM, Schedule: "rate(1 minute)", MaxConcurrency: "1", MaxErrors: "0"}
 	scenarios(t, map[string]func(*world){
 		"a failure is tried again, with rate control": func(w *world) {
-			w.raiseLevel()
 			w.associate("ada", limited)
 			w.report(fleet.Failed, "a")
 			w.tick(59 * time.Second)
@@ -32,7 +28,6 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			}
 		},
 		"a failed update is active": func(w *world) {
-			w.raiseLevel()
 			w.associate("ada", limited)
 			w.succeed()
 			update := limited
@@ -48,14 +43,12 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			w.wantParameters("new script")
 		},
 		"without limits, hosts keep the schedule": func(w *world) {
-			w.raiseLevel()
 			w.associate("ada", desired{Mode: fleet.ModeSSM})
 			w.report(fleet.Failed, "abcv")
 			w.wantKept("a1 b1 c1 v1")
 			w.wantIdle()
 		},
 		"hosts do not undo an interrupted update": func(w *world) {
-			w.raiseLevel()
 			w.associate("ada", desired{Mode: fleet.ModeSSM})
 			w.succeed()
 			w.associate("ada", desired{Mode: fleet.ModeSSM, Script: "new script"})
@@ -68,7 +61,6 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			w.wantKept("a2 b2 c2 v2")
 		},
 		"MaxErrors holds hosts back without a schedule": func(w *world) {
-			w.raiseLevel()
 			once := limited
 			once.Schedule = fleet.ScheduleOnce
 			w.associate("ada", once)
@@ -81,7 +73,6 @@ func TestAssociationFollowsSSM(t *testing.T) {
 			w.wantKept("a1 b1 c1 v1")
 		},
 		"one run makes up for an outage": func(w *world) {
-			w.raiseLevel()
 			w.associate("ada", limited)
 			w.succeed()
 			w.tick(30 * 24 * time.Hour)
@@ -103,7 +94,6 @@ func TestAssociationRunsRunbook(t *testing.T) {
 		w.define("ada", fleet.RunbookType, "r", book("parameters: {Host: {type: String, default: c}}", shell("run", "{{ Host }}", script)))
 	}
 	associate := func(w *world, who string, a desired) {
-		w.raiseLevel()
 		putRunbook(w, "true")
 		w.define(who, fleet.AssociationType, "s", string(w.json(a)))
 		w.tick(0) // starts the rollout
@@ -172,7 +162,6 @@ func TestLateHostStartsItsFirstRun(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"offline or new": func(w *world) {
-			w.raiseLevel()
 			w.offline = "b"
 			w.associate("ada", weekly)
 			w.succeed()
@@ -180,7 +169,6 @@ func TestLateHostStartsItsFirstRun(t *testing.T) {
 			w.wantKept("aw bf cw df vw")
 		},
 		"not after MaxErrors stopped the run": func(w *world) {
-			w.raiseLevel()
 			serial := weekly
 			serial.MaxConcurrency = "1"
 			w.associate("ada", serial)
@@ -189,7 +177,6 @@ func TestLateHostStartsItsFirstRun(t *testing.T) {
 			w.wantKept("aw bw cw dw vw")
 		},
 		"not with ApplyOnlyAtCronInterval": func(w *world) {
-			w.raiseLevel()
 			onSchedule := weekly
 			onSchedule.ApplyOnlyAtCronInterval = true
 			w.associate("ada", onSchedule)

@@ -13,7 +13,6 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
-	"fleet/raftfsm/entry"
 )
 
 // targetOf returns the hosts of a step as the target of a task, or nil if it selects none.
@@ -30,7 +29,7 @@ func (r *runbookRun) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.Wind
 	for _, text := range hosts.Nodes {
 		names := []string{text}
 		if nodeset.IsExpression(text) {
-			if names, err = nodeset.Expand(text, r.maxHosts(), nodeset.Fleet{}); err != nil {
+			if names, err = nodeset.Expand(text, fleet.MaxHosts, nodeset.Fleet{}); err != nil {
 				return nil, err
 			}
 		}
@@ -40,8 +39,8 @@ func (r *runbookRun) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.Wind
 				return nil, err
 			}
 			target.InstanceIds = append(target.InstanceIds, n.ID)
-			if len(target.InstanceIds) > r.maxHosts() {
-				return nil, fleet.Errorf(fleet.TooLarge, "its hosts exceed the limit of %d", r.maxHosts())
+			if len(target.InstanceIds) > fleet.MaxHosts {
+				return nil, fleet.Errorf(fleet.TooLarge, "its hosts exceed the limit of %d", fleet.MaxHosts)
 			}
 		}
 	}
@@ -57,12 +56,7 @@ func (r *runbookRun) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.Wind
 // stepHosts evaluates the inputs that select the hosts of a step. It returns nil if the step has
 // and needs none.
 func (r *runbookRun) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
-	// All voters must select the same hosts, so the older rules apply until all are upgraded.
-	evaluate := s.Hosts
-	if r.Features() < entry.Level6 {
-		evaluate = s.ReleasedHosts
-	}
-	hosts, err := evaluate(scope)
+	hosts, err := s.Hosts(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +100,7 @@ func (r *runbookRun) hostNamed(name string) (*fleet.Node, error) {
 // checkSelected is like checkCount, but its error lists the labels that matched nothing.
 func (r *runbookRun) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
 	if len(hosts) > 0 || len(target.Labels) == 0 {
-		return r.checkCount(hosts)
+		return checkCount(hosts)
 	}
 
 	var labels []string

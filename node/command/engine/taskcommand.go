@@ -3,8 +3,7 @@ package engine
 // This file builds the command for one step of a task in a maintenance window or rollout. The first
 // step goes to the task's canaries, if it has any. The other hosts follow in one command, or in
 // several ("rounds") if they do not fit. The argument b holds the task's resolved document and
-// parameters. Voters on different releases must compute the same bytes, so newer behavior depends on
-// r.Features(), the feature level that all of them support.
+// parameters.
 
 import (
 	"cmp"
@@ -46,11 +45,6 @@ func (r *taskRun) nextCommand(
 	earlier := r.tally(task.Name)
 	b.req.Comment = r.comment(step)
 	setRateControl(task, b, forCanaries, earlier.hosts+len(remaining))
-
-	if r.Features() < entry.Level6 {
-		command, err = r.commandFor(b, remaining)
-		return command, remaining, err
-	}
 
 	hosts, command, err = r.nextRound(b, remaining, earlier)
 	if err != nil {
@@ -139,12 +133,12 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 // They apply the association by themselves when they return, but not a patch installation.
 func (r *run) skipsOfflineHosts(b *bound) bool {
 	waitsForThem := b.installs || b.req.TimeoutSeconds > entry.PromptDelivery
-	return r.association != nil && !waitsForThem && r.Features() >= entry.Level8
+	return r.association != nil && !waitsForThem
 }
 
 // commandFor completes a copy of a request for its hosts.
 func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
-	if err := r.checkCount(hosts); err != nil {
+	if err := checkCount(hosts); err != nil {
 		return nil, err
 	}
 
@@ -172,11 +166,9 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	if err != nil {
 		return nil, err
 	}
-	seconds = r.withHookTime(seconds)
-	if r.Features() >= entry.Level8 { // below it, voters must reject a timeout of 0 as release 0.5.0 does
-		seconds = max(seconds, document.MinExecutionSeconds)
-	}
-	request, err := r.encode(*req, ids)
+	seconds = max(r.withHookTime(seconds), document.MinExecutionSeconds)
+
+	request, err := encodeRequest(*req, ids)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 )
 
 // A settleMode selects what happens to steps whose command or child runs are still running.
@@ -83,7 +82,7 @@ func (r *taskRun) settleCommand(i int, c *fleet.Command) {
 	hosts := outcomes{}
 
 	// A success counts as a failure if it lacks the host's signature (forged), or if it is a patch
-	// result that may be wrong, for example because of stale package lists (doubtful).
+	// result in Input.Doubtful.
 	forged, doubtful := r.addVerifiedOutcomes(hosts, i, c)
 	counts := hosts.sum().Counts
 	step.Counts = counts
@@ -96,10 +95,10 @@ func (r *taskRun) settleCommand(i int, c *fleet.Command) {
 	switch {
 	case forged > 0:
 		step.Status = fleet.ExecutionFailed
-		step.Reason, step.ReasonCode = errForged.Error(), r.storedCode(fleet.ResultForged)
+		step.Reason, step.ReasonCode = errForged.Error(), fleet.ResultForged
 	case doubtful > 0:
 		step.Status = fleet.ExecutionFailed
-		step.Reason, step.ReasonCode = errDoubtful.Error(), r.storedCode(fleet.ResultDoubtful)
+		step.Reason, step.ReasonCode = errDoubtful.Error(), fleet.ResultDoubtful
 	case anyFailed:
 		step.Status = fleet.ExecutionFailed
 		if c.Count(fleet.Terminated) > 0 { // MaxErrors kept these hosts from starting
@@ -131,9 +130,6 @@ func (r *taskRun) settleCommand(i int, c *fleet.Command) {
 
 // anyNotAttempted reports whether a target of c timed out because fleet was late.
 func (r *taskRun) anyNotAttempted(c *fleet.Command) bool {
-	if r.Features() < entry.Level7 {
-		return false
-	}
 	for row := range r.EachInvocation(c.ID) {
 		if row.State == fleet.DeliveryTimedOut && row.Has(fleet.HostNotAttempted) {
 			return true

@@ -7,8 +7,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
-	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 // A template builds a parameter's name below /db. Whatever runs it needs an owner who may read all of /db.
@@ -20,17 +18,16 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 	)
 	writeSite := task{Document: "site", FollowDocuments: true}
 
-	setLevel := func(w *world, level uint32) {
-		w.write(func(txn *state.Txn) { txn.SetFeatures(level, w.stamp()) })
-	}
-	prepare := func(w *world, level uint32, path string) {
-		setLevel(w, level)
-		w.define("ada", "Document", "site", site)
+	setPath := func(w *world, path string) {
 		w.role("web", fleet.AccessRole{Rules: []fleet.AccessRule{
 			{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": "web"}},
 			{Operations: []string{"GetSecrets"}, Paths: []string{path}},
 			{Operations: []string{policy.DefineWindow, policy.DefineAssociation, policy.DefineRunbook, policy.SignalExecution}},
 		}})
+	}
+	prepare := func(w *world, path string) {
+		w.define("ada", "Document", "site", site)
+		setPath(w, path)
 		w.operator("wes", "web")
 	}
 
@@ -43,34 +40,34 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 
 	scenarios(t, map[string]func(*world){
 		"a window within the paths": func(w *world) {
-			prepare(w, entry.Level7, "/db")
+			prepare(w, "/db")
 			w.put("wes", writeSite)
 			w.tick(time.Hour)
 			w.want("InProgress: t1[ab] InProgress")
 		},
 		"a window": func(w *world) {
-			prepare(w, entry.Level7, "/web")
+			prepare(w, "/web")
 			w.put("wes", writeSite)
 			wantWarning(w, fleet.WindowType, "w")
 			w.tick(time.Hour)
 			w.want("Failed: t1[] Failed", "/db/*")
 		},
-		"an association from before the upgrade": func(w *world) {
-			prepare(w, entry.Level7-1, "/web")
+		"an active association whose owner loses the path": func(w *world) {
+			prepare(w, "/db")
 			w.associate("wes", desired{Document: "site", FollowDocuments: true})
 			w.pass()
 			w.wantKept("a1 b1")
 
-			setLevel(w, entry.Level7)
+			setPath(w, "/web")
 			w.wantKept("a! b!")
 			wantWarning(w, fleet.AssociationType, "s")
 		},
 		"the starter of a runbook": func(w *world) {
-			prepare(w, entry.Level7, "/web")
+			prepare(w, "/web")
 			w.runbook("wes", step)
 			w.want("Failed: s[] Failed")
 
-			// Voters of release 0.5.0 must derive the same record, so its text cannot change.
+			// Voters of the previous release must derive the same record, so its text cannot change.
 			const want = `step s: operator "wes" may not read /db/*: role web allows it only for parameters below /web; ` +
 				"show your permissions with: fleet whoami"
 			if got := w.execution().Reason; got != want {
@@ -78,7 +75,7 @@ func TestTemplatesReadOnlyWithinOwnersRole(t *testing.T) {
 			}
 		},
 		"the owner of a runbook": func(w *world) {
-			prepare(w, entry.Level7, "/web")
+			prepare(w, "/web")
 			w.define("wes", fleet.RunbookType, "r", book(step))
 			wantWarning(w, fleet.RunbookType, "r")
 		},

@@ -44,7 +44,7 @@ type world struct {
 	now      time.Time       // the wall clock
 	ahead    time.Duration   // offset of fleet time from the wall clock
 	offline  string          // the offline hosts, or "*" for all
-	doubtful string          // the host whose patch output lacks evidence
+	doubtful map[uint32]bool // the patch results that the leader doubts
 	eligible []fleet.NodeID  // the hosts that are eligible to vote
 	output   string          // output of every command
 	entries  []*entry.Derive // every entry that the voter has derived
@@ -88,8 +88,13 @@ func newFleet(t *testing.T) *world {
 		},
 	})})
 
-	w.must(&entry.Features{Stamp: stamp, Level: entry.Level5})
+	w.must(&entry.Features{Stamp: stamp, Level: entry.MaxLevel})
 	return w
+}
+
+// setLevel sets the feature level without an entry, so it can also lower it.
+func (w *world) setLevel(level uint32) {
+	w.write(func(txn *state.Txn) { txn.SetFeatures(level, w.stamp()) })
 }
 
 func (w *world) view() state.View { return w.fsm.Store().View }
@@ -265,9 +270,7 @@ func (w *world) signedRecord(in Input) *entry.Derive {
 	in.Offline = func(id fleet.NodeID) bool {
 		return w.offline == "*" || strings.Contains(w.offline, w.view().NodeName(id))
 	}
-	in.Doubtful = func(_ uint32, c *fleet.Command, row *fleet.Invocation) bool {
-		return c.Targets[row.Index] == nodeID(w.doubtful)
-	}
+	in.Doubtful = w.doubtful
 	in.Output = func(uint32, *fleet.Command, *fleet.Invocation) ([]byte, error) { return []byte(w.output), nil }
 	in.Like = func(string, []*fleet.Node) ([]string, error) { return []string{w.output}, nil }
 

@@ -10,8 +10,8 @@ import (
 	"fleet/node/spec/warning"
 )
 
-// checkPackages warns about the software packages that work names, if they are not stored or cannot
-// be checked safely. It also fills in w.defaults for comparePackages.
+// checkPackages warns about the software packages that work names, if they are not stored.
+// It also fills in w.defaults for comparePackages.
 func (s *Survey) checkPackages(w *Work) {
 	w.defaults = map[string]string{}
 	warnOnce := func(one fleet.Warning) { // several parts can name the same package
@@ -21,10 +21,6 @@ func (s *Survey) checkPackages(w *Work) {
 	}
 
 	for _, part := range w.Parts {
-		if part.UnsafeCheck {
-			warnOnce(warning.PackageCheckUnsafe.With(w.Noun, w.Name))
-		}
-
 		for _, p := range part.Packages {
 			d := s.store.Definition(fleet.PackageType, p.Name)
 			if p.Uninstall { // the version need not be stored

@@ -29,7 +29,6 @@ type siteRig struct {
 	parameters      map[string][]string
 	plainParameters map[string]string // stored, by name
 	groups          []hosttemplate.Group
-	level           uint32
 }
 
 func newSiteRig(t *testing.T, before string) *siteRig {
@@ -74,7 +73,6 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 		Record: func(context.Context, fleet.CommandID) (*rpc.OwnRecord, error) {
 			return &rpc.OwnRecord{Name: "web1"}, nil
 		},
-		Level:  func() uint32 { return r.level },
 		Groups: func(context.Context, fleet.CommandID) ([]hosttemplate.Group, error) { return r.groups, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
 			if value, plain := r.plainParameters[name]; plain {

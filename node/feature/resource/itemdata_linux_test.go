@@ -99,16 +99,11 @@ func TestParameterCannotReferToItem(t *testing.T) {
 	r.fails("without functions", `file forEach: [a], items: data, path: "@/{{ Text }}"`)
 }
 
-// Voters before feature level 8 cannot check what a template with default reads, so it reads nothing.
-func TestDefaultWithParamNeedsTheLevel(t *testing.T) {
+func TestDefaultWithParam(t *testing.T) {
 	r := newSiteRig(t, "")
 	r.plainParameters = map[string]string{"/port": "81"}
 	const step = `file path: "@/a", template: true, content: '{{ param "/port" | default 80 }}'`
 
-	r.level = 7
-	r.fails("feature level 8", step)
-
-	r.level = 8
 	r.apply(step)
 	r.want("etc/a", "-rw-r--r-- 0:0 81")
 }

@@ -113,10 +113,10 @@ func (v *values) hosts(selector ...string) (_ []Member, err error) {
 
 	for _, group := range v.groups {
 		if slices.Equal(group.Selector, selector) {
-			return group.WithOnlyIPs().Members, nil // voters do that only from feature level 8
+			return group.WithOnlyIPs().Members, nil // a saved job can predate the voters' own filtering
 		}
 	}
-	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document and feature level 7, or 8 beside default or atLeast", selector)
+	return nil, fmt.Errorf("the voters have not listed the hosts %.80q; that requires a stored document", selector)
 }
 
 // atLeast returns a list of hosts unchanged, or fails the template if it is too short:

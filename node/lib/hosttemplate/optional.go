@@ -37,19 +37,6 @@ func defaultTo(fallback, value any) any {
 	return value
 }
 
-// UsesNewFunctions reports whether a template calls default or atLeast. Release 0.5.0 cannot parse such
-// a template, so its voters see neither the parameters that it reads nor the hosts that it lists.
-func UsesNewFunctions(text string) bool {
-	functions := new(values).functions()
-	if _, err := template.New("").Funcs(functions).Parse(text); err != nil {
-		return false
-	}
-	delete(functions, "default")
-	delete(functions, "atLeast")
-	_, err := template.New("").Funcs(functions).Parse(text)
-	return err != nil
-}
-
 // allowMissingInDefault makes the value optional if command i of a pipeline calls default.
 func allowMissingInDefault(pipe *parse.PipeNode, i int) {
 	command := pipe.Cmds[i]

@@ -66,17 +66,3 @@ func TestMisspelledNames(t *testing.T) {
 		}
 	}
 }
-
-// Only a call of default or atLeast makes a template unreadable for release 0.5.0.
-func TestUsesNewFunctions(t *testing.T) {
-	for text, want := range map[string]bool{
-		`{{ param "/a" | default 1 }}`:                      true,
-		`{{ range hosts "role=app" | atLeast 1 }}{{ end }}`: true,
-		`{{ define "f" }}{{ default 1 2 }}{{ end }}`:        true,
-		`default {{ .Item.default }} {{ param "default" }}`: false,
-	} {
-		if got := UsesNewFunctions(text); got != want {
-			t.Errorf("%s: got %v, want %v", text, got, want)
-		}
-	}
-}

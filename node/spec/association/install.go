@@ -19,19 +19,13 @@ const InstallTime = 4 * time.Hour
 
 // VotersInstall marks an association that only the voters may start, such as an installation.
 //
-// Each entry in a host's list of associations has a field Problem, and no release runs an entry in
-// which that is set. Current agents recognize this exact text as a marker. Older ones report it
-// as an error, so it is worded for them.
+// It goes into the field Problem of an entry in a host's list of associations, which keeps the host
+// from running that entry. Agents recognize this exact text, so it cannot be reworded.
 const VotersInstall = "the agent needs an upgrade to report this association's installations"
 
-// Errors for a document that installs patches in one of its steps. Below feature level 6,
-// voters return ErrInstalls for every installation.
-var (
-	ErrInstalls = fleet.Errorf(fleet.Invalid, "an association can scan for patches, but not install them").
-			WithHint("a maintenance window keeps clusters and the quorum available: fleet window put NAME --patch")
-	ErrNestedInstall = fleet.Errorf(fleet.Invalid, "an association cannot install patches through another document").
-				WithHint("use %s directly, or a maintenance window", patchDocument)
-)
+// ErrNestedInstall rejects a document that installs patches in one of its steps.
+var ErrNestedInstall = fleet.Errorf(fleet.Invalid, "an association cannot install patches through another document").
+	WithHint("use %s directly, or a maintenance window", patchDocument)
 
 const patchDocument = "AWS-RunPatchBaseline"
 

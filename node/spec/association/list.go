@@ -207,7 +207,7 @@ type Mark struct {
 	Name     string
 	Version  uint32
 	Revision string
-	Canary   bool // the host is a canary; set from feature level 8
+	Canary   bool // the host is a canary
 }
 
 const canaryValue = "canary"

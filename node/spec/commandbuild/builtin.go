@@ -8,7 +8,6 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
-	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
 
@@ -51,31 +50,11 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 	return v, err
 }
 
-// A run can store this error, so it must stay as it is in release 0.5.0.
+// A run can store this error, so adding a name to its hint needs a new feature level.
 func errNoBuiltInDocument(asked string) error {
 	names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return name == document.DrainAndReboot })
 	return fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
 		WithHint("built-in documents: %s", strings.Join(names, ", "))
-}
-
-// WithReleasedDocuments returns a task as voters of release 0.5.0 bind it, or the error that they get.
-// They lack one built-in document, and the second version of another.
-func WithReleasedDocuments(t *fleet.WindowTask) (*fleet.WindowTask, error) {
-	if t.Script != "" || t.Patch != "" {
-		return t, nil
-	}
-
-	asked := document.NameOf(t.Document)
-	name, selector := fleet.CutSelector(asked)
-	switch {
-	case name == document.DrainAndReboot, name == document.HardeningScan && selector == "2":
-		return nil, window.InField("Document", errNoBuiltInDocument(asked))
-	case name == document.HardeningScan && selector == "":
-		pinned := *t
-		pinned.Document = name + ":1"
-		return &pinned, nil
-	}
-	return t, nil
 }
 
 // withBuiltInVersion turns a built-in document's NAME into NAME:VERSION, choosing the oldest
@@ -101,17 +80,8 @@ func BuiltInBaseline(asked string) (*fleet.DefinitionView, error) {
 	return v, nil
 }
 
-// errNoBuiltInBaseline must stay as it is in release 0.5.0, because a run can store its hint.
+// A run can store this error too, so its hint omits the baselines that feature level 8 does not list.
 func errNoBuiltInBaseline(asked string) error {
 	names := slices.DeleteFunc(definition.PredefinedBaselines(), definition.UnattendedUpgradesBaseline)
 	return fleet.Errorf(fleet.NotFound, "baseline %q not found", asked).WithHint("predefined baselines: %s", strings.Join(names, ", "))
-}
-
-// RejectNewBaseline returns the error that voters of release 0.5.0 get for a task, if they lack its baseline.
-func RejectNewBaseline(t *fleet.WindowTask) error {
-	name, _ := fleet.CutSelector(t.Baseline)
-	if t.Script != "" || t.Patch == "" || !definition.UnattendedUpgradesBaseline(name) {
-		return nil
-	}
-	return window.InField("Baseline", errNoBuiltInBaseline(t.Baseline))
 }

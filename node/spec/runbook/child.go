@@ -119,7 +119,9 @@ func RateControlled(reference string, in *fleet.RunbookInput) (*Runbook, error) 
 	if _, err := step.Child(nil); err != nil {
 		return nil, err
 	}
-	if _, err := step.ReleasedHosts(nil); err != nil {
+
+	// A run stores this error, so accepting more targets needs a new feature level.
+	if _, err := step.hosts(&evaluator{basicTargets: true}); err != nil {
 		return nil, err
 	}
 	return &Runbook{Steps: []*Step{step}}, nil

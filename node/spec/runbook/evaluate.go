@@ -38,12 +38,12 @@ func (v verbatim) MarshalJSON() ([]byte, error) { return []byte(toJSON(v.Data)),
 // evaluator evaluates step inputs. It records the first error, after which its results must be
 // ignored.
 type evaluator struct {
-	scope         Scope
-	input         string // the current input's name, for errors
-	substituted   int    // bytes that references have added so far
-	legacyTargets bool   // accept only the targets that release 0.3.0 accepts
-	tracking      document.Tracking
-	err           error
+	scope        Scope
+	input        string // the current input's name, for errors
+	substituted  int    // bytes that references have added so far
+	basicTargets bool   // reject resource groups, other spellings of InstanceIds, and tag keys that need escaping
+	tracking     document.Tracking
+	err          error
 
 	script *document.Script // the script that buildShellCommand composed, if any
 }

@@ -30,13 +30,6 @@ type Hosts struct {
 // It returns nil if a lock, script or webhook names no host, or if there are no Targets that select hosts.
 func (s *Step) Hosts(scope Scope) (*Hosts, error) { return s.hosts(&evaluator{scope: scope}) }
 
-// ReleasedHosts is like Hosts, but accepts only the target keys of release 0.3.0, and returns that
-// release's errors. Every voter must evaluate a step identically, so runs use it until all voters
-// have been upgraded.
-func (s *Step) ReleasedHosts(scope Scope) (*Hosts, error) {
-	return s.hosts(&evaluator{scope: scope, legacyTargets: true})
-}
-
 func (s *Step) hosts(e *evaluator) (*Hosts, error) {
 	var hosts *Hosts
 	switch s.Action {
@@ -133,7 +126,7 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 
 // addTarget narrows h by one target.
 func (e *evaluator) addTarget(h *Hosts, t target) {
-	if !e.legacyTargets && strings.EqualFold(t.key, "InstanceIds") {
+	if !e.basicTargets && strings.EqualFold(t.key, "InstanceIds") {
 		t.key = "InstanceIds"
 	}
 
@@ -150,7 +143,7 @@ func (e *evaluator) addTarget(h *Hosts, t target) {
 		h.Labels = append(h.Labels, filter)
 	case t.key == "tag-key" && len(t.values) == 1:
 		h.Labels = append(h.Labels, fleet.LabelFilter{Key: e.evalTrustedScalar(t.values[0])})
-	case isGroup && !e.legacyTargets:
+	case isGroup && !e.basicTargets:
 		e.addResourceGroup(h, t)
 	case t.key == "InstanceIds":
 		if h.Nodes != nil {
@@ -166,12 +159,11 @@ func (e *evaluator) addTarget(h *Hosts, t target) {
 }
 
 // labelKey translates the key of an AWS tag, such as "Cost Center", to the key of a label.
-// Release 0.3.0 translates only "Patch Group".
 func (e *evaluator) labelKey(tag string) string {
 	if tag == "Patch Group" {
 		return "PatchGroup"
 	}
-	if e.legacyTargets {
+	if e.basicTargets {
 		return tag
 	}
 	return tagkey.Either(tag)
@@ -209,7 +201,7 @@ func (s *Step) extendsTargets() bool {
 	}
 
 	current := &evaluator{scope: anyValue}
-	legacy := &evaluator{scope: anyValue, legacyTargets: true}
+	legacy := &evaluator{scope: anyValue, basicTargets: true}
 	return accepts(current) && !accepts(legacy)
 }
 

@@ -10,7 +10,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/rootkeys"
-	"fleet/node/operator/voters"
 	"fleet/node/protocol/voterplan"
 	"fleet/node/sim"
 	"fleet/raftfsm/entry"
@@ -107,32 +106,16 @@ func TestRunsOutlastOtherAdministration(t *testing.T) {
 	}
 }
 
-// The last voter is upgraded while work is running, so the feature level rises. Before that, a change of
-// voters names the work that it can end. The work succeeds.
+// The last voter is upgraded while work is running, so the feature level rises. The work succeeds.
 func TestRunsOutlastTheUpgradeOfAVoter(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
-	levels := map[string]uint32{"n1": entry.Level8 - 1}
-	checkRunsOutlast(t, 3, sim.Options{Levels: levels}, func(f *stateFleet, c *client.Client) {
-		runsAtRisk := func() int {
-			plan, err := voterplan.PlanRemoval(f.Trust(c), []fleet.NodeID{f.ID("n2"), f.ID("n3")}, false, f.Now())
-			testcheck.NoError(f.T, err)
-			runs, err := (&voters.Change{API: c, Trust: f.Trust(c)}).RunsAtRisk(f.T.Context(), plan)
-			testcheck.NoError(f.T, err)
-			return len(runs)
-		}
-		if got := runsAtRisk(); got != 3 {
-			f.T.Errorf("below level 8, got %d runs at risk, want all 3", got)
-		}
-
+	levels := map[string]uint32{"n1": entry.MinLevel}
+	checkRunsOutlast(t, 3, sim.Options{Levels: levels}, func(f *stateFleet, _ *client.Client) {
 		f.Crash("n1")
 		levels["n1"] = entry.MaxLevel
 		f.Start("n1")
 		f.Await(time.Minute, "the level rises", func() bool { return f.store().Features() == entry.MaxLevel })
-
-		if got := runsAtRisk(); got != 0 {
-			f.T.Errorf("at level 8, got %d runs at risk, want none", got)
-		}
 	})
 }
 

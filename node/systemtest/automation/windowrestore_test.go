@@ -18,7 +18,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/sim"
-	"fleet/raftfsm/entry"
 )
 
 // TestWindowsAfterRestore restores a backup that is older than what the hosts have run. The
@@ -104,69 +103,6 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 		c.n.Add(1)
 	}
 	return len(line), nil
-}
-
-// TestVotersChangeDuringARun: a run continues only if k of the present voters signed its record.
-// The fleet stays below Level8, where the leader does not have the future voters sign it.
-func TestVotersChangeDuringARun(t *testing.T) {
-	testcheck.Long(t)
-	t.Parallel()
-	const level = entry.Level8 - 1
-	levels := map[string]uint32{"n1": level, "n2": level, "n3": level, "n4": level}
-	sim.Run(t, 1, 3, sim.Options{Levels: levels}, func(f *sim.Fleet) {
-		f.SetRunTime(10 * time.Second)
-		f.CreateWindow("w", sim.HourlyWindow(fleet.WindowTask{Name: "first", MaxConcurrency: "2"}, fleet.WindowTask{Name: "second"}))
-
-		// during starts a run, changes the quorum while two hosts run its first task, and returns its ID.
-		during := func(plan func(*client.Client, string) *fleet.ChangeQuorumRequest) string {
-			id := startWindowNow(f, "w")
-			command := firstCommand(f, id)
-			f.Await(10*time.Minute, "two hosts start", func() bool { return f.TotalRuns(command) == 2 })
-			f.PlanAndChangeQuorum(func(c *client.Client) *fleet.ChangeQuorumRequest { return plan(c, id) })
-			return id
-		}
-		expectFailure := func(id string) {
-			f.T.Helper()
-			run := awaitRecord(f, id, func(e *fleet.Execution) bool { return !e.Open() })
-			f.AwaitCommand(run.Steps[0].CommandId)
-			if run.Status != fleet.ExecutionFailed || run.Hosts.Failed == 0 {
-				f.T.Errorf("got %+v, want it Failed, with failed hosts", run)
-			}
-			if n := f.TotalRuns(run.Steps[0].CommandId); n != 2 {
-				f.T.Errorf("%d hosts started, want only the 2 from before the change: %+v", n, run)
-			}
-			if second := run.Steps[1].CommandId; second != "" {
-				f.T.Errorf("the second task sent the command %s, want none: %+v", second, run)
-			}
-		}
-
-		// After growth to three voters, one signature is too few.
-		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest { return f.PlanGrowth(c, 3) }))
-
-		// Replacing the voter that did not sign leaves both signatures valid.
-		var bystander string
-		expectOnEveryHost(f, during(func(c *client.Client, id string) *fleet.ChangeQuorumRequest {
-			store := f.Nodes["n1"].Voter().Store()
-			signatures := store.Execution(id).Signatures
-			for _, v := range store.Trust().Voters {
-				if v.Key.ID() != signatures[0].Key && v.Key.ID() != signatures[1].Key {
-					bystander = store.NodeName(v.Node)
-				}
-			}
-			return f.PlanReplacement(c, bystander, "n4", false)
-		}))
-
-		// The leader did sign, so replacing it ends the run.
-		expectFailure(during(func(c *client.Client, _ string) *fleet.ChangeQuorumRequest {
-			return f.PlanReplacement(c, f.AwaitLeader(), bystander, false)
-		}))
-
-		// The next scheduled run is normal, and the state passes the verification of a backup.
-		f.JumpBeforeHour(1)
-		expectOnEveryHost(f, scheduledRunID(f, "w", 1))
-		checkNothingElseRan(f)
-		f.Backup()
-	})
 }
 
 // TestRefusedTicketIsLoggedOnce recovers a fleet during an installation that a host has not received.

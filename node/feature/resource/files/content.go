@@ -140,7 +140,6 @@ type Values struct {
 	Table     func(ctx context.Context, name string) ([]map[string]string, error)
 	Parameter func(ctx context.Context, name, selector string) (*paramstore.Version, error)
 	Groups    func(ctx context.Context, command fleet.CommandID) ([]hosttemplate.Group, error)
-	Level     func() uint32 // the fleet's feature level, or 0 until a voter has reported it
 
 	NoteRead func(command fleet.CommandID, read verdict.Read) // is told of each result of Parameter; may be nil
 }
@@ -150,8 +149,6 @@ type templateHost struct {
 	file      *fileStep
 	permitted string // contains the placeholder of each secret that the template may use
 	tag       markTag
-	text      string // the template
-	readsSeen bool   // checkReadsWereSeen has passed
 }
 
 // Record returns the host's name and labels, which are fetched once for each transaction.
@@ -206,10 +203,6 @@ func (h *templateHost) Groups(ctx context.Context) ([]hosttemplate.Group, error)
 // Parameter returns the value of NAME or NAME:SELECTOR. For a secret, it returns a placeholder
 // instead, and permits its use.
 func (h *templateHost) Parameter(ctx context.Context, name string) (string, error) {
-	if err := h.checkReadsWereSeen(ctx); err != nil {
-		return "", err
-	}
-
 	name, selector, _ := strings.Cut(name, ":")
 	values := h.file.tx.actions.Values
 	v, err := values.Parameter(ctx, name, selector)

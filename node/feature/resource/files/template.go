@@ -6,14 +6,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"strings"
-	"time"
 
 	"fleet/node/document"
 	"fleet/node/lib/hosttemplate"
-	"fleet/node/lib/sleep"
-	"fleet/raftfsm/entry"
 )
 
 var errImitatedSecret = errors.New("a value in the template imitates a reference to a secret")
@@ -70,33 +66,10 @@ func (t markTag) remove(text string) (string, error) {
 // execute renders a template. The result has placeholders for its secrets.
 func (h *templateHost) execute(ctx context.Context, name, text string) (string, error) {
 	h.tag = newMarkTag()
-	h.text = text
 	step := h.file.step.Step
 	rendered, err := hosttemplate.RenderItem(ctx, name, h.tag.add(text), h, h.tag.addToValues(step.Parameters), step.Item)
 	if err != nil {
 		return "", errors.New(strings.ReplaceAll(err.Error(), string(h.tag), ""))
 	}
 	return h.tag.remove(rendered)
-}
-
-// checkReadsWereSeen fails if the voters may not have compared the template's calls of param with the
-// roles of its sender. Below entry.Level8, they cannot parse a template that calls a new function.
-func (h *templateHost) checkReadsWereSeen(ctx context.Context) error {
-	if h.readsSeen || !hosttemplate.UsesNewFunctions(h.text) {
-		h.readsSeen = true
-		return nil
-	}
-
-	// An agent that has just started learns the level from its first heartbeat.
-	level := h.file.tx.actions.Values.Level
-	for level() == 0 {
-		if !sleep.For(ctx, time.Second) {
-			return errors.New("cannot get the feature level from the voters")
-		}
-	}
-	if level() < entry.Level8 {
-		return fmt.Errorf("a template that calls param beside default or atLeast requires feature level %d; upgrade the voters", entry.Level8)
-	}
-	h.readsSeen = true
-	return nil
 }
