@@ -11,7 +11,7 @@ import (
 
 	"fleet/node/compat"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 // ActionInventory collects the host's inventory.
@@ -171,7 +171,7 @@ func (b *binder) lookUp(kind, name string) ([]byte, error) {
 	if kind != Documents {
 		return content, nil
 	}
-	return savedtext.Decode(content)
+	return storedtext.Decode(content)
 }
 
 // embed returns parameters with the collected content added. It does not change its argument.

@@ -5,18 +5,18 @@ import (
 	"encoding/json"
 
 	"fleet/node/lib/datafile"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 // IsJSON reports whether a document is read as JSON, and not as YAML.
 func IsJSON(content []byte) bool {
-	content, err := savedtext.Decode(content)
+	content, err := storedtext.Decode(content)
 	return err == nil && bytes.HasPrefix(bytes.TrimLeft(content, " \t\r\n"), []byte("{"))
 }
 
 // ToJSON returns a document as indented JSON with the same meaning and order of keys.
 func ToJSON(content []byte) (string, error) {
-	content, err := savedtext.Decode(content)
+	content, err := storedtext.Decode(content)
 	if err != nil {
 		return "", err
 	}

@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"fleet/node/lib/datafile"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 // maxNodes limits the values of a tree. An alias counts each time it is used.
@@ -33,7 +33,7 @@ func (e *syntaxError) Error() string { return e.text }
 // parseTree reads JSON or YAML into a tree of nil, bool, int64, float64, spelledNumber,
 // string, []any and map[string]any. Both refuse keys that occur twice.
 func parseTree(content []byte) (any, *place, error) {
-	content, err := savedtext.Decode(content)
+	content, err := storedtext.Decode(content)
 	if err != nil {
 		return nil, nil, err
 	}

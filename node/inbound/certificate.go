@@ -79,8 +79,9 @@ func readPEM(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if text, err := savedtext.UTF8(content); err == nil {
-		return text, nil
+	text, err := savedtext.Transcode(content) // the text between PEM blocks can be in any code page
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return content, nil // the PEM parser reports unusable content
+	return text, nil
 }

@@ -23,11 +23,11 @@ func Token(env *cmdenv.Env, path, activationID string) (identity.JoinToken, erro
 			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
 	case path != "":
 		b, err := env.ReadEncoded(path, identity.MaxJoinToken)
+		if err == nil {
+			b, err = savedtext.Decode(b)
+		}
 		if err != nil {
 			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
-		}
-		if decoded, err := savedtext.Decode(b); err == nil { // Windows PowerShell redirects as UTF-16
-			b = decoded
 		}
 		text = string(b)
 	case text == "" && env.InTTY:

@@ -2,7 +2,6 @@ package bundlecmd
 
 import (
 	"io"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,6 +10,7 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
+	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
@@ -46,8 +46,12 @@ Example:
 }
 
 // parsePublicKey never repeats its argument, which could be a private key.
-func parsePublicKey(text string) (string, error) {
-	key, err := fleet.ParsePublicKey(strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")))
+func parsePublicKey(arg string) (string, error) {
+	text, err := savedtext.Decode([]byte(arg)) // it is usually the content of a file
+	if err != nil {
+		return "", cmdenv.Usagef("invalid public key: %s", err)
+	}
+	key, err := fleet.ParsePublicKey(string(text))
 	if err != nil {
 		return "", cmdenv.Usagef("invalid public key: expected ed25519: and 43 characters").WithHint("print it with: fleet bundle key FILE")
 	}

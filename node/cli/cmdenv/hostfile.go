@@ -24,8 +24,12 @@ func HostSets(values []string) ([]string, error) {
 // readHostSets is like HostSets, and records the files in origin.
 func readHostSets(values []string, origin *targets.Origin) ([]string, error) {
 	sets := make([]string, 0, len(values))
-	for _, set := range values {
-		set = strings.TrimPrefix(set, "\ufeff")
+	for _, value := range values {
+		text, err := savedtext.Transcode([]byte(value)) // it can be the content of a file
+		if err != nil {
+			return nil, Usagef("invalid list of hosts: %s", err)
+		}
+		set := string(text)
 		name, isReference := strings.CutPrefix(set, "@")
 
 		switch {

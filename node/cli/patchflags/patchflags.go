@@ -15,7 +15,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator"
 	"fleet/node/operator/patching"
 )
 
@@ -119,9 +118,6 @@ func readScript(path string) (string, error) {
 	}
 
 	script := string(decoded)
-	if err := operator.CheckText(script); err != nil {
-		return "", err
-	}
 	if strings.TrimSpace(script) == "" {
 		return "", errors.New("file is empty")
 	}

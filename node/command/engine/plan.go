@@ -17,7 +17,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
@@ -135,7 +135,7 @@ func (p *plan) addDefinition(r *run, typ, name string, v *fleet.DefinitionVersio
 
 // decodeToUTF8 converts stored text from its original encoding to UTF-8.
 func decodeToUTF8(content []byte) []byte {
-	if text, err := savedtext.Decode(content); err == nil {
+	if text, err := storedtext.Decode(content); err == nil {
 		return text
 	}
 	return content

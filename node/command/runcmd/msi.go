@@ -148,10 +148,6 @@ func readMSILog(path string) (string, error) {
 	}
 	defer f.Close() //nolint:errcheck // only read from
 
-	content, err := bounded.Excerpt(f, maxMSILog)
-	if err != nil {
-		return "", err
-	}
-	text, err := savedtext.UTF8(content)
+	text, err := bounded.Excerpt(savedtext.NewReader(f), maxMSILog)
 	return string(text), err
 }

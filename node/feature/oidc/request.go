@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/lib/savedtext"
 	"fleet/node/system/outbound"
 )
 
@@ -69,12 +70,12 @@ func (p *Provider) send(ctx context.Context, r request) (body []byte, contentTyp
 		return nil, "", r.errUnreachable(err)
 	}
 	defer res.Body.Close()
-	if body, err = io.ReadAll(res.Body); err != nil {
+	text := savedtext.NewReader(res.Body) // encoding/json rejects a byte order mark
+	if body, err = io.ReadAll(text); err != nil {
 		return nil, "", r.errUnreachable(err)
 	}
 
-	const byteOrderMark = "\ufeff" // encoding/json rejects it
-	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte(byteOrderMark)))
+	body = bytes.TrimSpace(body)
 	if err := r.responseError(res.StatusCode, body); err != nil {
 		return nil, "", err
 	}

@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 
 	"fleet/node/lib/bounded"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 	"fleet/node/system/process"
 )
 
@@ -32,7 +32,7 @@ func needsDesktopPowerShell(path string) bool {
 	if err != nil {
 		return false
 	}
-	text, err := savedtext.UTF8(content)
+	text, err := storedtext.UTF8(content)
 	if err != nil {
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 type integration struct {
@@ -25,7 +25,7 @@ type integration struct {
 // parseIntegration parses a URL, or the JSON of an SSM webhook integration. Its errors never
 // include the input, which is secret.
 func parseIntegration(text string) (*integration, error) {
-	decoded, err := savedtext.Decode([]byte(text))
+	decoded, err := storedtext.Decode([]byte(text))
 	if err != nil {
 		return nil, errors.New("the value is not UTF-8 text")
 	}

@@ -11,7 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/shapes"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 	"fleet/node/spec/folder"
 )
 
@@ -72,7 +72,7 @@ func digestsOf(item *folder.Item) digests {
 
 	// Reading a folder normalizes the line ends of a file, but not those of a parameter's value.
 	content := item.Content
-	if text, err := savedtext.Decode(content); err == nil && item.Type != folder.Parameter {
+	if text, err := storedtext.Decode(content); err == nil && item.Type != folder.Parameter {
 		content = text
 	}
 	attributes := map[string]string{}

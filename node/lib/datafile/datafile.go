@@ -19,6 +19,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 // Limits that apply to every file.
@@ -91,8 +92,8 @@ type Options struct {
 	// Repeats keeps repeated keys and joins the maps of several YAML documents.
 	Repeats bool
 
-	// Frozen reads YAML exactly as release 0.2.0 did, including its mistakes. Stored
-	// content needs it, because every host must see the same values.
+	// Frozen reads YAML exactly as release 0.2.0 did, including its mistakes, and decodes it with
+	// storedtext. Stored content needs it, because every host must see the same values.
 	Frozen bool
 }
 
@@ -126,7 +127,11 @@ func Parse(b []byte, o Options) (*Node, error) {
 	if len(b) > o.MaxSize {
 		return nil, fmt.Errorf("too large: %d bytes, the limit is %d", len(b), o.MaxSize)
 	}
-	text, err := savedtext.Decode(b)
+	decode := savedtext.Decode
+	if o.Frozen {
+		decode = storedtext.Decode
+	}
+	text, err := decode(b)
 	if err != nil {
 		return nil, err
 	}
@@ -225,7 +230,8 @@ func ExplainSpace(b []byte, err error) error {
 		return err // the syntax is not the problem, or the error already has this advice
 	}
 
-	text, _ := savedtext.UTF8(b) // nil if it is not text
+	// b can be a stored document, whose errors must be the same in every release.
+	text, _ := storedtext.UTF8(b) // nil if it is not text
 	if !bytes.Contains(text, []byte(noBreakSpace)) {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"fleet/node/document"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 	"fleet/node/operator"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
@@ -53,7 +53,7 @@ func (p *Pinner) embeddedText(reference string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return savedtext.Decode(v.Bytes())
+	return storedtext.Decode(v.Bytes())
 }
 
 // versions returns the contents that a rule allows, or will allow once it is pinned. For a

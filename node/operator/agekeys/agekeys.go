@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
+	"fleet/node/lib/savedtext"
 )
 
 // maxWorkFactor caps the scrypt work factor (log2) at 1 GiB of memory. Without a cap, the
@@ -62,7 +62,7 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 
 // recipientOf returns the public key for an existing key file.
 func recipientOf(path string) (string, error) {
-	b, err := bounded.ReadFile(path, MaxKeyFile)
+	b, err := readKeyFile(path)
 	if err != nil {
 		return "", err
 	}
@@ -79,16 +79,29 @@ func recipientOf(path string) (string, error) {
 
 // Identities reads the age private keys in a file.
 func Identities(path string) ([]age.Identity, error) {
-	b, err := bounded.ReadFile(path, MaxKeyFile)
+	b, err := readKeyFile(path)
 	if err != nil {
 		return nil, err
 	}
-	all, err := age.ParseIdentities(strings.NewReader(string(b)))
+	all, err := age.ParseIdentities(bytes.NewReader(b))
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "%s does not contain an age private key", path).
 			WithHint("specify a file written by fleet backup keygen or age-keygen")
 	}
 	return all, nil
+}
+
+// readKeyFile returns the text of a key file, whose comments can be in any code page.
+func readKeyFile(path string) ([]byte, error) {
+	b, err := bounded.ReadFile(path, MaxKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	text, err := savedtext.Transcode(b)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
+	}
+	return text, nil
 }
 
 // PassphraseIdentity returns the identity for a passphrase, with a limit on the work that a backup can demand.

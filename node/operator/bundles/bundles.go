@@ -130,9 +130,8 @@ func saveFile(path string, b []byte) error {
 
 // verifiedPayload returns the signed bytes of a manifest file and their signer. ok is false if
 // the file is malformed or its signature is invalid.
-func verifiedPayload(b []byte) (_ []byte, signer fleet.PublicKey, ok bool) {
-	text, err := savedtext.UTF8(b)
-	if err != nil || len(b) > maxManifest {
+func verifiedPayload(text []byte) (_ []byte, signer fleet.PublicKey, ok bool) {
+	if len(text) > maxManifest {
 		return nil, signer, false
 	}
 	var signed signedManifest
@@ -152,7 +151,11 @@ func verifiedPayload(b []byte) (_ []byte, signer fleet.PublicKey, ok bool) {
 }
 
 func parse(b []byte) (*Folder, error) {
-	payload, signer, ok := verifiedPayload(b)
+	text, err := savedtext.UTF8(b)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Corrupt, "cannot read the manifest: %w", err)
+	}
+	payload, signer, ok := verifiedPayload(text)
 	if !ok {
 		return nil, fleet.Errorf(fleet.Corrupt, "the manifest is damaged, or was changed after it was signed")
 	}

@@ -23,7 +23,6 @@ import (
 
 	"github.com/ulikunitz/xz"
 
-	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
 	"fleet/node/spec/advisory"
 )
@@ -130,9 +129,6 @@ const (
 	zipMagic     = "PK"
 	gzipMagic    = "\x1f\x8b"
 	xzMagic      = "\xfd7zXZ"
-	utf8BOM      = "\xef\xbb\xbf"
-	utf16LEBOM   = "\xff\xfe"
-	utf16BEBOM   = "\xfe\xff"
 	reducedStart = `{"Version":` // a reduced file, after decompression
 )
 
@@ -149,13 +145,12 @@ func isTarHeader(block []byte) bool {
 	return bytes.HasPrefix(block[tarMagicOffset:], []byte("ustar")) && bytes.IndexByte(block, 0) >= 0
 }
 
-// readStream recognizes a format by its first bytes. It removes one layer of compression or encoding
-// at a time, and calls itself for the content. depth counts the layers around in.
+// readStream recognizes a format by its first bytes. It removes one layer of compression at a time,
+// and calls itself for the content. depth counts the layers around in.
 func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (err error) {
 	const maxDepth = 4
 	start, _ := in.Peek(tarBlockSize) //nolint:errcheck // reading reports it again
 	has := func(prefix string) bool { return bytes.HasPrefix(start, []byte(prefix)) }
-	text := bytes.TrimLeft(bytes.TrimPrefix(start, []byte(utf8BOM)), " \t\r\n")
 
 	// Each case either reads the stream to its end, or sets inner to the content of the next layer.
 	var inner io.Reader
@@ -168,19 +163,10 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 		inner, err = gzip.NewReader(in)
 	case has(xzMagic):
 		inner, err = newXZReader(in)
-	case has(utf16LEBOM), has(utf16BEBOM): // as PowerShell saves a download
-		inner, err = decodeUTF16(in)
 	case isTarHeader(start):
 		return r.readTar(ctx, in, depth)
-	case has(reducedStart):
-		return advisory.ReadReduced(in, r.appendRecord)
-	case len(text) > 0 && (text[0] == '{' || text[0] == '['):
-		// Skip the byte-order mark and white space.
-		_, _ = in.Discard(len(start) - len(text)) //nolint:errcheck // they are buffered
-		isArray := text[0] == '['
-		return r.readJSON(ctx, in, isArray)
-	default: // unlike ErrNoAdvisories, this also fails in a folder
-		return errors.New("expected OSV records or CISA's catalog as JSON, or a zip or tar archive of them")
+	default:
+		return r.readText(ctx, in)
 	}
 
 	if err != nil {
@@ -196,18 +182,25 @@ func newXZReader(in io.Reader) (io.Reader, error) {
 	return xz.NewReader(io.MultiReader(in, padding))
 }
 
-// decodeUTF16 converts a stream to UTF-8, in memory.
-func decodeUTF16(in io.Reader) (io.Reader, error) {
-	const maxSize = 64 << 20
-	encoded, err := bounded.Read(in, maxSize)
-	if err != nil {
-		return nil, err
+// readText reads the innermost layer.
+func (r *Reducer) readText(ctx context.Context, saved io.Reader) error {
+	const searched = 512 // bytes, for the end of leading white space
+	in := bufio.NewReader(savedtext.NewReader(saved))
+	start, err := in.Peek(searched)
+	if err != nil && err != io.EOF {
+		return err
 	}
-	text, err := savedtext.UTF8(encoded)
-	if err != nil {
-		return nil, err
+
+	text := bytes.TrimLeft(start, " \t\r\n")
+	switch {
+	case bytes.HasPrefix(start, []byte(reducedStart)):
+		return advisory.ReadReduced(in, r.appendRecord)
+	case len(text) > 0 && (text[0] == '{' || text[0] == '['):
+		isArray := text[0] == '['
+		return r.readJSON(ctx, in, isArray)
+	default: // unlike ErrNoAdvisories, this also fails in a folder
+		return errors.New("expected OSV records or CISA's catalog as JSON, or a zip or tar archive of them")
 	}
-	return bytes.NewReader(text), nil
 }
 
 // readJSON takes the valid records, and remembers the others for LeftOut.

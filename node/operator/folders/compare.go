@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
@@ -178,7 +178,7 @@ func keepLineEnds(item *folder.Item, have *fleet.DefinitionView) *folder.Item {
 	if item.Type != folder.Document && item.Type != fleet.RunbookType {
 		return item
 	}
-	if text, err := savedtext.Decode(have.Bytes()); err != nil || !bytes.Equal(text, item.Content) {
+	if text, err := storedtext.Decode(have.Bytes()); err != nil || !bytes.Equal(text, item.Content) {
 		return item
 	}
 	kept := *item

@@ -25,6 +25,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/rmtree"
+	"fleet/node/lib/savedtext"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
@@ -52,6 +53,12 @@ func Folder(dir string) (Source, error) {
 		return Source{}, fleet.Errorf(fleet.Invalid, "%v", err).
 			WithHint("specify a folder with %s and the zip archives that it lists, or with install.sh", distributor.ManifestName)
 	}
+
+	// The manifest is stored as it is, and the reader of stored text would hide a wrong encoding.
+	if _, err := savedtext.Decode(manifest); err != nil {
+		return Source{}, fleet.Errorf(fleet.Invalid, "%s: %w", distributor.ManifestName, err)
+	}
+
 	dir, err = filepath.Abs(dir)
 	open := func(_ context.Context, file string) (io.ReadCloser, error) { return os.Open(filepath.Join(dir, file)) }
 	return Source{Name: filepath.Base(dir), Manifest: manifest, Open: open}, err

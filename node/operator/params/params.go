@@ -154,9 +154,14 @@ func IsKeyFile(value string) bool { return keyFileEnd().MatchString(value) }
 // TextValue converts a file to UTF-8 and removes the final newline, except from a key file.
 func TextValue(b []byte) ([]byte, error) {
 	b, err := savedtext.UTF8(b)
-	if err != nil || IsKeyFile(string(b)) {
-		return b, err
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "cannot read the value: %w", err).
+			WithHint("encode binary data first, for example with base64")
 	}
+	if IsKeyFile(string(b)) {
+		return b, nil
+	}
+
 	text := strings.TrimSuffix(string(b), "\n")
 	text = strings.TrimSuffix(text, "\r")
 	return []byte(text), nil

@@ -1,7 +1,6 @@
 package run
 
 import (
-	"bytes"
 	"strings"
 	"time"
 
@@ -17,21 +16,20 @@ const MaxScript = 128 << 10
 // ScriptText removes the byte order mark and CRLF line endings that editors add and
 // shells misread. what names the script in errors.
 func ScriptText(b []byte, what string) (string, error) {
-	if windows := bytes.Count(b, []byte("\r\n")); windows > 0 && windows < bytes.Count(b, []byte("\n")) {
-		before, _, _ := bytes.Cut(b, []byte("\r\n"))
-		line := 1 + bytes.Count(before, []byte("\n"))
-		return "", operator.Usagef("%s: mixed line endings: line %d ends in CRLF, but others end in LF", what, line).
-			WithHint("convert the line endings, for example with dos2unix; to print a CR, use printf '\\r'")
-	}
-
-	text, err := savedtext.Decode(b)
-	if err == nil {
-		err = operator.CheckText(string(text))
-	}
+	text, err := savedtext.UTF8(b)
 	if err != nil {
 		return "", operator.Usagef("cannot send %s: %s", what, err).WithHint("send binary data with --stdin")
 	}
-	return strings.TrimSuffix(string(text), "\r"), nil
+
+	script := string(text)
+	if windows := strings.Count(script, "\r\n"); windows > 0 && windows < strings.Count(script, "\n") {
+		before, _, _ := strings.Cut(script, "\r\n")
+		line := 1 + strings.Count(before, "\n")
+		return "", operator.Usagef("%s: mixed line endings: line %d ends in CRLF, but others end in LF", what, line).
+			WithHint("convert the line endings, for example with dos2unix; to print a CR, use printf '\\r'")
+	}
+	script = strings.ReplaceAll(script, "\r\n", "\n")
+	return strings.TrimSuffix(script, "\r"), nil
 }
 
 // ParseTimeout reads how long a command may run on a host. Empty text is 0, the default.

@@ -8,28 +8,22 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/savedtext"
 )
 
 // MaxExportLine is the size of the longest line of an export, which is the checkpoint.
 const MaxExportLine = 256 << 10
 
-// The first bytes of the encodings that VerifyExport accepts.
-const (
-	gzipMagic       = "\x1f\x8b"
-	bomLittleEndian = "\xff\xfe"
-	bomBigEndian    = "\xfe\xff"
-)
+// gzipMagic is the start of a gzip file.
+const gzipMagic = "\x1f\x8b"
 
 // An ExportReport describes an export. Anyone can create a fleet and sign an export, so it
 // proves nothing until FleetId is compared with a known one.
@@ -70,9 +64,6 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		atEnd = err == io.EOF
 		if err != nil && !atEnd {
 			return nil, fmt.Errorf("after line %d: %w", chain.line, err)
-		}
-		if chain.line == 0 {
-			line = bytes.TrimPrefix(line, []byte("\ufeff")) // a byte order mark
 		}
 
 		// Problems refer to line numbers, so also count the lines that are not added to the chain.
@@ -190,59 +181,14 @@ func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 			return nil, fmt.Errorf("damaged gzip file: %w", err)
 		}
 		in = bufio.NewReader(gzipReader{z})
-		magic, peekErr = in.Peek(len(bomLittleEndian))
+		magic, peekErr = in.Peek(len(magic))
 	}
 	if peekErr != nil && peekErr != io.EOF { // a file that is too short fails verification instead
 		return nil, peekErr
 	}
 
-	var text io.Reader = in
-	switch string(magic) {
-	case bomLittleEndian:
-		text = &utf16Reader{in: in, order: binary.LittleEndian}
-		report.UTF16 = true
-	case bomBigEndian:
-		text = &utf16Reader{in: in, order: binary.BigEndian}
-		report.UTF16 = true
-	}
-	return bufio.NewReaderSize(text, MaxExportLine), nil
-}
-
-// utf16Reader converts UTF-16 to UTF-8.
-type utf16Reader struct {
-	in    io.Reader
-	order binary.ByteOrder
-	unit  [2]byte
-	high  rune   // the first half of a surrogate pair
-	text  []byte // converted, but not yet read
-}
-
-func (u *utf16Reader) Read(b []byte) (int, error) {
-	for len(u.text) < len(b) {
-		if _, err := io.ReadFull(u.in, u.unit[:]); err != nil {
-			if err != io.EOF && err != io.ErrUnexpectedEOF {
-				return 0, err
-			}
-			if len(u.text) == 0 {
-				return 0, io.EOF
-			}
-			break
-		}
-
-		switch r := rune(u.order.Uint16(u.unit[:])); {
-		case u.high != 0:
-			u.text = utf8.AppendRune(u.text, utf16.DecodeRune(u.high, r))
-			u.high = 0
-		case utf16.IsSurrogate(r):
-			u.high = r
-		default:
-			u.text = utf8.AppendRune(u.text, r)
-		}
-	}
-
-	n := copy(b, u.text)
-	u.text = append(u.text[:0], u.text[n:]...)
-	return n, nil
+	report.UTF16 = savedtext.IsUTF16(magic)
+	return bufio.NewReaderSize(savedtext.NewReader(in), MaxExportLine), nil
 }
 
 // gzipReader wraps errors such as "unexpected EOF" to say that the gzip file is damaged.

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/savedtext"
 )
 
 // RecordFile is where a host keeps its Record.
@@ -108,7 +109,11 @@ func ParseRecord(content string) (record Record, _ error) {
 	if len(content) > MaxRecord {
 		return Record{}, damaged(fmt.Errorf("larger than %d bytes", MaxRecord))
 	}
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(content, "\ufeff")), &record); err != nil {
+	text, err := savedtext.UTF8([]byte(content))
+	if err != nil {
+		return Record{}, damaged(err)
+	}
+	if err := json.Unmarshal(text, &record); err != nil {
 		return Record{}, damaged(err)
 	}
 	if record.Version != recordVersion {

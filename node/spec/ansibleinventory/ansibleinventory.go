@@ -97,12 +97,12 @@ func readText(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if bytes.HasPrefix(saved, []byte(vaultHeader)) {
-		return nil, needsAnsible("Ansible Vault")
-	}
 	text, err := savedtext.Decode(saved)
 	if err != nil {
 		return nil, err
+	}
+	if bytes.HasPrefix(text, []byte(vaultHeader)) {
+		return nil, needsAnsible("Ansible Vault")
 	}
 
 	// For Ansible, a carriage return alone also ends a line.

@@ -10,7 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
-	"fleet/node/lib/savedtext"
+	"fleet/node/lib/storedtext"
 )
 
 // ManifestName is the file that describes a package in a folder.
@@ -61,7 +61,7 @@ func decodeManifest(b []byte) (*Manifest, error) {
 		return nil, invalid("the manifest has %d bytes; the limit is %d", len(b), MaxManifest)
 	}
 
-	b, err := savedtext.Decode(b)
+	b, err := storedtext.Decode(b)
 	if err != nil {
 		return nil, invalid("cannot read the manifest: %v", err)
 	}

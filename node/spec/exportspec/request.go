@@ -213,7 +213,7 @@ func ParseRequest(b []byte) (*Request, error) {
 
 	text, err := savedtext.UTF8(b)
 	if err != nil {
-		return nil, incomplete
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
 	r := new(Request)
 	if err := json.Unmarshal(text, r); err != nil {

@@ -27,10 +27,11 @@ func (im *Import) File(name string, b []byte) {
 }
 
 func (im *Import) importFile(name string, b []byte) error {
-	text, err := savedtext.Decode(b)
+	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
 	if err != nil {
 		return err
 	}
+	text := bytes.ReplaceAll(exact, []byte("\r\n"), []byte("\n"))
 	if len(bytes.TrimSpace(text)) == 0 {
 		im.warn("check that the command that produced it succeeded", "%s is empty", name)
 		return nil
@@ -40,10 +41,6 @@ func (im *Import) importFile(name string, b []byte) error {
 	}
 
 	im.mayHaveAliases = false
-	exact, err := savedtext.UTF8(b) // a quoted value in .env or CSV may contain CRLF
-	if err != nil {
-		return err
-	}
 	if !bytes.Contains(text, []byte("\n")) {
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // some Mac programs use CR line endings
 		exact = text

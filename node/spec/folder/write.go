@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/private"
+	"fleet/node/lib/savedtext"
 	"fleet/node/spec/definition"
 )
 
@@ -116,7 +117,8 @@ var comment = lazyregexp.New(`(?m)(?:^|[ \t])#.*\w`)
 
 // commentsIn returns what looks like the comments of a YAML file. That includes parts of some values.
 func commentsIn(path string) map[string]bool {
-	text, _ := bounded.ReadFile(path, MaxFile) // a new file has none
+	saved, _ := bounded.ReadFile(path, MaxFile) // a new file has none
+	text, _ := savedtext.Decode(saved)          // reading the folder has reported an invalid file
 	found := map[string]bool{}
 	for _, match := range comment.FindAllString(string(text), -1) {
 		found[strings.TrimSpace(match)] = true

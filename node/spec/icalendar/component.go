@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	ics "github.com/arran4/golang-ical"
 
@@ -82,7 +83,8 @@ type line struct {
 
 // unfold returns the lines of a file that are not empty, with their continuations.
 func unfold(b []byte) ([]line, error) {
-	b, err := savedtext.UTF8(b)
+	// Folding can split a multi-byte character, so only whole lines are valid UTF-8.
+	b, err := savedtext.Transcode(b)
 	if err != nil {
 		return nil, err
 	}
@@ -116,9 +118,7 @@ var unquotedZone = lazyregexp.New(`^(;TZID=)(\([A-Z]{3}[+-]\d\d:\d\d\)[^":;]*)`)
 // parseProperty parses one content line. If the property is not listed in relevant, the result
 // has an empty name. After an error, its value is the whole line.
 func parseProperty(text string) (property, error) {
-	// Line folding can split a multi-byte character, so invalid UTF-8 is replaced only after
-	// unfolding. A file in another encoding only gets garbled summaries.
-	text = strings.ToValidUTF8(strings.TrimSpace(text), "\ufffd")
+	text = strings.TrimSpace(text)
 	end := strings.IndexAny(text, ":;")
 	if end < 0 {
 		if name, _, _ := strings.Cut(text, " "); slices.Contains(relevant, name) {
@@ -160,6 +160,12 @@ func parse(b []byte) ([]*component, error) {
 			return nil, errors.New("the file is a ZIP archive: extract the .ics file first")
 		}
 		return nil, errors.New("not an iCalendar file: the first line must be BEGIN:VCALENDAR")
+	}
+
+	for _, l := range lines {
+		if !utf8.ValidString(l.text) {
+			return nil, savedtext.NotUTF8(l.number)
+		}
 	}
 	return buildComponents(lines)
 }

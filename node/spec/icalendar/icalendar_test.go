@@ -38,6 +38,16 @@ func spans(c *Calendar) string {
 	return strings.NewReplacer("2027-", "", "T00:00Z", "").Replace(strings.Join(all, " "))
 }
 
+func TestLegacyCodePageIsRejected(t *testing.T) {
+	file := strings.Replace(sample(t), "ü", "\xfc", 1)
+
+	_, err := Read([]byte(file), year2027)
+
+	if want := "is not UTF-8 text"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
+	}
+}
+
 func TestSampleAsItIsSaved(t *testing.T) {
 	text := sample(t)
 	wide := []byte{0xFF, 0xFE}

@@ -157,7 +157,10 @@ func normalizeCA(text string) string {
 // DecodeCA returns a certificate file as PEM. Windows exports DER and UTF-16.
 func DecodeCA(file []byte) (string, error) {
 	text, err := asPEM(file)
-	if err != nil || !strings.Contains(string(text), "-----BEGIN") {
+	if err != nil {
+		return "", fleet.Errorf(fleet.Invalid, "expected certificates in PEM or DER format: %w", err)
+	}
+	if !strings.Contains(string(text), "-----BEGIN") {
 		return "", fleet.Errorf(fleet.Invalid, "expected certificates in PEM or DER format")
 	}
 	return string(text), nil

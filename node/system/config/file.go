@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/datafile"
@@ -101,11 +102,14 @@ const maxEntries = 1000
 // parseFile flattens the file into entries; an empty file has none. It fails on invalid YAML,
 // or if the top level is not a mapping.
 func parseFile(b []byte) ([]entry, error) {
-	// Replace invalid UTF-8 instead of rejecting it, because comments may be in any code page.
-	text, err := savedtext.UTF8(b)
+	text, err := savedtext.Transcode(b)
 	if err != nil {
 		return nil, err
 	}
+
+	// A comment in a legacy code page must not keep the agent from starting. So invalid bytes are
+	// replaced for the parser, and are an error only in a value.
+	replaced := !utf8.Valid(text)
 	text = bytes.ToValidUTF8(text, []byte("\uFFFD"))
 
 	root, err := datafile.Parse(text, datafile.Options{
@@ -126,6 +130,11 @@ func parseFile(b []byte) ([]entry, error) {
 	entries := flatten("", root)
 	if len(entries) > maxEntries {
 		return nil, fmt.Errorf("line %d: more than %d values", entries[maxEntries].line, maxEntries)
+	}
+	for _, e := range entries {
+		if replaced && strings.Contains(e.value, "\uFFFD") {
+			return nil, savedtext.NotUTF8(e.line)
+		}
 	}
 	return entries, nil
 }
