@@ -52,14 +52,14 @@ func TestPatchStatus(t *testing.T) {
 	}
 	run(cmdenv.ExitDone, "", "inventory", "collect")
 
-	run(cmdenv.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
-	for _, verb := range []string{"status", "show"} {
+	run(cmdenv.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status", "--by", "patch")
+	for _, args := range [][]string{{"patch", "status", "node02", "--by", "patch"}, {"patch", "show", "node02"}} {
 		const notes = "\nnode02  " + patching.LegacyResult + "\nnode02  scanned 3 days ago\n"
-		if _, out, stderr := w.runOutput(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
-			t.Errorf("patch %s: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", verb, out, stderr)
+		if _, out, stderr := w.runOutput(t, args...); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
+			t.Errorf("%q: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", args, out, stderr)
 		}
 	}
-	run(cmdenv.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
+	run(cmdenv.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--by", "patch", "--max-age", "2d")
 	run(cmdenv.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,,,\n`, "patch", "status", "-o", "csv")
 	run(cmdenv.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
 	run(cmdenv.ExitDone, `REBOOT +OPERATOR +COMMAND\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +- +\S+\n$`, "patch", "history", "node02", "--packages")
@@ -73,6 +73,6 @@ func TestPatchStatus(t *testing.T) {
 	run(cmdenv.ExitDone, "", "node", "label", "node01", "PatchGroup=G")
 	run(cmdenv.ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
 	run(cmdenv.ExitDone, "", "node", "label", "node01", "PatchGroup=g")
-	run(cmdenv.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
+	run(cmdenv.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01", "--by", "patch")
 	run(cmdenv.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
 }

@@ -45,8 +45,8 @@ type joinToken struct {
 	ID    fleet.ActivationID
 	Token string
 
-	Until    fleet.Instant // 0 if the voters are too old to report it
-	EndsWith string        // the creator's access, if that cuts the token's lifetime short
+	Until    fleet.Instant
+	EndsWith string // the creator's access, if that cuts the token's lifetime short
 
 	Script        string   // installs fleet and joins
 	Platforms     []string // on which Script can install fleet

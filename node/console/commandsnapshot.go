@@ -134,8 +134,7 @@ func commandWarningsOf(answers *run.Answers) (shown []commandFailure) {
 // without output, which a snapshot lists only in Failures.
 func outputGroups(answers *run.Answers) []run.Group {
 	var failed, succeeded []run.Group
-	const exact = true // truncated outputs do not share a group merely because they begin alike
-	for _, group := range answers.Groups(nil, exact) {
+	for _, group := range answers.Groups(nil) {
 		example := group.Example
 		switch {
 		case example.Status == "Success":

@@ -200,8 +200,7 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 
 	plan := &patchPlan{Approval: approval, LeftOut: patchRemarks(leftOut, whyLeftOut)}
 	plan.setOrder(order)
-	mayReboot := req.Options.Reboot != "never"
-	plan.setSteps(scan, mayReboot)
+	plan.setSteps(scan)
 	plan.Patches = len(scan.Wanted())
 
 	plan.Steps = limitPatchRows(result, "changes", plan.Steps)
@@ -258,11 +257,11 @@ func (plan *patchPlan) setOrder(order rollout.Plan) {
 }
 
 // setSteps fills in the planned changes, each with its hosts, and the hosts that will reboot.
-func (plan *patchPlan) setSteps(scan *patching.Set, mayReboot bool) {
+func (plan *patchPlan) setSteps(scan *patching.Set) {
 	var reboots []string
 	hostsByStep := map[patchspec.Step][]string{}
 	for _, h := range scan.Sorted() {
-		steps := patching.Steps(h.Report, mayReboot)
+		steps := patching.Steps(h.Report)
 		for _, step := range steps {
 			hostsByStep[step] = append(hostsByStep[step], h.Name)
 		}

@@ -50,7 +50,7 @@ func sessionRowOf(s sessions.View) sessionRow {
 func (c *caller) sessionReader(notes *[]string) sessions.Reader {
 	warn := func(voters []string) {
 		names := strings.Join(voters, ", ")
-		*notes = []string{"Session details may be incomplete. Voters that are unreachable or need an upgrade: " + names}
+		*notes = []string{"Session details may be incomplete. Unreachable voters: " + names}
 	}
 	return sessions.Reader{API: c.api, Now: time.Now, Incomplete: warn}
 }

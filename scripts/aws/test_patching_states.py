@@ -37,7 +37,7 @@ def admin(tmp_path_factory):
                 (home / "fleet" / name / "patch").mkdir(exist_ok=True)
                 (home / "fleet" / name / "patch/state.json").write_text(json.dumps(state))
         shell.run("fleet baseline put --name web -; fleet node label 'node[01-14]' PatchGroup=web; fleet node label node02 team=a; fleet inventory collect", input="OperatingSystem: DEBIAN\nPatchGroups: [web]")
-        until(lambda: shell.run("fleet patch status").startswith("hosts: 9 compliant, 1 missing (1 critical), 3 unknown, 1 pending a reboot"), "the reports")
+        until(lambda: shell.run("fleet patch status --by patch").startswith("hosts: 9 compliant, 1 missing (1 critical), 3 unknown, 1 pending a reboot"), "the reports")
         yield shell
 
 
@@ -154,7 +154,7 @@ def test_a_changed_baseline_never_improves_the_numbers(admin, ssm, ids):
     ssm.update_patch_baseline(BaselineId=id, Description="edited")
     ssm.register_patch_baseline_for_patch_group(BaselineId=id, PatchGroup="other")
     assert group_state(ssm) == GROUP
-    assert admin.run("fleet patch status").startswith("hosts: 9 compliant, 1 missing (1 critical), 3 unknown, 1 pending a reboot")
+    assert admin.run("fleet patch status --by patch").startswith("hosts: 9 compliant, 1 missing (1 critical), 3 unknown, 1 pending a reboot")
 
     # So does this one, but the hosts no longer have it.
     unknown = {**GROUP, "FailedPatches": 13, "OtherNonCompliantPatches": 14}

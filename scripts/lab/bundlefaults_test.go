@@ -99,7 +99,7 @@ echo 'deb [signed-by=/etc/big.asc] http://vendor.invalid/ ./' >/etc/apt/sources.
 	l.Wait("the installation", slow.Limit, func() bool { return !install.Running() })
 	t.Log(install.Log())
 	web.Sh(`dpkg-query -W -f '${Version}' 'big*'`).OK().Has("^2{20}$")
-	r.fleet(0, "patch status web").Has("1 compliant")
+	r.fleet(0, "patch status web --by patch").Has("1 compliant")
 	for _, h := range []*lab.Host{desk, stores[1], web} {
 		withinMemory("the agent of "+h.Name(), peakMemory(t, h))
 	}

@@ -157,7 +157,7 @@ func (s *hardenedSystem) snaps() {
 	s.fleet("inventory", "collect", s.name).OK()
 	s.fleet("query", "SELECT Name, Version, Release FROM application WHERE Manager = 'snap'").OK().Has(`lxd +5\.20 +7`)
 	s.fleet("patch", "scan", s.name).OK()
-	s.fleet("patch", "status").Has("the baseline does not cover 1 snap: lxd")
+	s.fleet("patch", "status", "--by", "patch").Has("the baseline does not cover 1 snap: lxd")
 }
 
 func (s *hardenedSystem) unenroll() {

@@ -43,7 +43,7 @@ func TestNightIdleCanary(t *testing.T) {
 	n.typed(0, "fleet window put night --duration 1h --all --patch --concurrency 3 --max-errors 1")
 	n.typed(2, "fleet window run night")
 	n.typed(0, "fleet patch report").Has("the canary for lab-db.all 1.1, did not succeed")
-	n.until(n.desk, "fleet patch status host1", "host1 +unknown: stale: not reached by patch run")
+	n.until(n.desk, "fleet patch status host1 --by patch", "host1 +unknown: stale: not reached by patch run")
 }
 
 func TestNightUnreachedHosts(t *testing.T) {
@@ -66,7 +66,7 @@ func TestNightUnreachedHosts(t *testing.T) {
 	// A client's rollout that stops at its canary.
 	n.publish("db", "1.2", "/bin/false")
 	n.typed(2, "fleet patch install --label cluster=db --canary host2 --yes"+hooks)
-	n.until(n.desk, "fleet patch status", `host\[3-4\] +unknown: stale: not reached`)
+	n.until(n.desk, "fleet patch status --by patch", `host\[3-4\] +unknown: stale: not reached`)
 }
 
 func TestNightHealthAndHang(t *testing.T) {

@@ -98,7 +98,7 @@ func TestNightLostMember(t *testing.T) {
 	n.typed(0, "fleet window run night --detach")
 	n.until(n.desk, readMail, "patching host4: still drained: it has not returned from its reboot")
 	n.until(n.desk, "fleet event ls --on host", "Host host4 is offline")
-	n.typed(0, "fleet patch status").Has("host4 .*still drained")
+	n.typed(0, "fleet patch status --by patch").Has("host4 .*still drained")
 
 	n.lab.Leader(n.hosts[0]).Run("systemctl", "restart", "fleet").OK()
 	n.typed(0, "fleet window put second --duration 1h --node host5,host6 --patch --canary 0 --max-errors 1"+hooks+" && fleet window run second --detach")

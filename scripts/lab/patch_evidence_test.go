@@ -40,9 +40,9 @@ rm -r repodata; find . -name '*-1.1.rpm' ! -name 'lab-critical*' -delete; create
 		p.desk.WriteFile("/root/"+system+".yaml", fmt.Sprintf("OperatingSystem: %s\nDefaultBaseline: true\nApprovalRules: [{Classification: Security}, %s]\n", system, remedy[1]))
 	}
 	fleet(0, "baseline put DEBIAN.yaml ROCKY_LINUX.yaml")
-	fleet(0, "patch plan").Has(`upgrade +lab-critical.noarch +1.0-1 +1.1-1 +patch +host2\nupgrade +lab-plain.all +1.0 +1.1 +patch +host1`)
+	fleet(0, "patch plan").Has(`upgrade +lab-critical.noarch +1.0-1 +1.1-1 .* host2\nupgrade +lab-plain.all +1.0 +1.1 .* host1`)
 	fleet(2, "patch plan host1 --baseline AWS-DebianDefaultPatchBaseline")
-	fleet(0, "patch status").Has("0 compliant, 2 missing")
+	fleet(0, "patch status --by patch").Has("0 compliant, 2 missing")
 	fleet(2, "compliance --patches --evidence -o csv").Has("NON_COMPLIANT.*lab-plain.all")
 
 	deb.Sh("touch /run/reboot-required").OK()
@@ -57,7 +57,7 @@ rm -r repodata; find . -name '*-1.1.rpm' ! -name 'lab-critical*' -delete; create
 	deb.Sh("NEEDRESTART_SUSPEND=1 apt-get install -y --allow-downgrades lab-plain=1.0").OK()
 	rpm.Sh("rpm -U --oldpackage /srv/rpms/lab-critical-1.0.rpm").OK()
 	p.lab.Wait("both scans to be stale", time.Minute, func() bool {
-		return strings.Contains(p.desk.Fleet("patch", "status").Stdout, "host[1-2]  unknown: stale: packages have changed")
+		return strings.Contains(p.desk.Fleet("patch", "status", "--by", "patch").Stdout, "host[1-2]  unknown: stale: packages have changed")
 	})
 
 	deb.Sh("cp /usr/bin/sleep /usr/bin/sleep.new && mv /usr/bin/sleep.new /usr/bin/sleep").OK()

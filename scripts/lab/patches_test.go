@@ -159,7 +159,7 @@ func (p *patches) compareUpdates(h *lab.Host, command string) {
 		slices.Sort(offered)
 		return slices.Equal(offered, listed)
 	})
-	p.t.Logf("%s:\n%s\n%s", h.Name(), strings.Join(listed, "\n"), p.desk.Fleet("patch", "status", h.Name()).OK().Stdout)
+	p.t.Logf("%s:\n%s\n%s", h.Name(), strings.Join(listed, "\n"), p.desk.Fleet("patch", "status", h.Name(), "--by", "patch").OK().Stdout)
 }
 
 // TestPatches installs from a test repository with the real apt. It covers security updates,

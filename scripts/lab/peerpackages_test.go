@@ -105,7 +105,7 @@ func TestTwentyHostsViaPeer(t *testing.T) {
 	p.desk.Run("sh", "/root/signedrepo.sh", "3").OK()
 	p.stage("4")
 	p.install(1, "host3 --like host[1-2]").Has("disagree: lab-app.all is 3 on host1 and 2 on host2")
-	p.fleet(0, "patch plan host2 --like host1 --via host1").Has("upgrade +lab-app.all +2 +3").Has("lab-app.all +3 +- ")
+	p.fleet(0, "patch plan host2 --like host1 --via host1").Has("upgrade +lab-app.all +2 +3").Has("would be brought up to date on 1 host")
 
 	full := p.hosts[1]
 	full.Sh("mount -t tmpfs -o size=1m tmpfs /var/cache/fleet").OK()

@@ -87,7 +87,7 @@ func TestReadme(t *testing.T) {
 	hosts, laptop := followInstallation(t, filepath.Join(clone, "bin", "fleet"), steps[inClone:])
 
 	// This may reach another voter than the scan did.
-	laptop.Fleet("patch", "status").OK().Has(fmt.Sprintf(`varnish.all .* Missing +%d `, len(hosts)))
+	laptop.Fleet("patch", "status", "--by", "patch").OK().Has(fmt.Sprintf(`varnish.all .* Missing +%d `, len(hosts)))
 }
 
 // followDemo starts the demo, and types the other steps in a second shell while it runs.

@@ -105,7 +105,7 @@ func (p *patches) sundayNight() {
 	}
 	p.show("patch", "history").Has(`Install +Success +1 +0 +window sunday: patch \(canaries\)`)
 	p.lab.Wait("the results in the inventory", windowLimit, func() bool { return p.do(0, "status").Hosts.Compliant == 7 })
-	p.show("patch", "status").Has(`7 compliant, 0 missing .* 2 unknown`)
+	p.show("patch", "status", "--by", "patch").Has(`7 compliant, 0 missing .* 2 unknown`)
 	p.show("patch", "history", "host7", "--packages").Has(`host7 +lab-library.all +upgrade +1.0 +1.1 +Success +rebooted`)
 }
 
@@ -226,7 +226,7 @@ func (p *patches) deadMirror() {
 	p.desk.Fleet("window", "put", "scan", "--node", "host[4-5]", "--duration", "1h", "--scan").OK()
 	p.show("window", "run", "scan").Want(2).Has(`2 failed \(host\[4-5\]\)`)
 	p.lab.Wait("both hosts to be unknown", windowLimit, func() bool { return p.do(0, "status", "host[4-5]").Hosts.Unknown == 2 })
-	p.show("patch", "status", "host[4-5]").Has("host5  unknown: .*not all fresh")
+	p.show("patch", "status", "host[4-5]", "--by", "patch").Has("host5  unknown: .*not all fresh")
 }
 
 // show runs fleet on the admin host and logs its output.

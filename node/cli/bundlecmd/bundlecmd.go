@@ -49,7 +49,6 @@ func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
 	o = exportspec.ExportOptions{
 		Add:       opt.Add.Get(c),
 		Skip:      opt.Skip.Get(c),
-		Undo:      true, // a 0.4.0 host carries the replaced versions only on request
 		Mirrors:   map[string]string{},
 		Allow:     opt.Allow.Get(c),
 		KnownOnly: opt.KnownOnly.Get(c),

@@ -37,8 +37,8 @@ runbooks, associations, notifications, recording policies and identity providers
 (see docs/configure/configuration-as-code.md). Only changed definitions get a new version.
 "fleet diff DIR" previews the changes.
 
-All changes are stored at once, or none is. If they are too large for that, or a voter
-needs an upgrade, they are stored in steps with a warning; --strict stores nothing instead.
+All changes are stored at once, or none is. If they are too large for that, they are stored
+in steps with a warning; --strict stores nothing instead.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change

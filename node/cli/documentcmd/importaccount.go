@@ -102,7 +102,7 @@ func printSummary(w io.Writer, s *ssmimport.Summary) {
 		}
 		table.Add(run.Job, next, run.Remark)
 	}
-	table.DropEmpty(1).Write(w)
+	table.Write(w)
 }
 
 // printSection prints notes under a heading. Notes with the same text share a line.

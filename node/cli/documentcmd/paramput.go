@@ -111,7 +111,7 @@ func readIfVersion(env *cmdenv.Env, c *cli.Context) (*uint32, error) {
 	}
 
 	version := opt.IfVersion.Get(c)
-	if version < 0 { // not an error, because release 0.4.0 accepts it
+	if version < 0 { // not an error, because scripts may rely on it
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("--if-version %d is treated as 0, so the parameter must not exist", version),
 			Remedy:  "use 0, or omit --if-version to replace any version",

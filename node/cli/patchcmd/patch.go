@@ -71,8 +71,8 @@ A host is unknown if it was never scanned, is offline, has changed since the sca
 its package sources lack data that its baseline needs. The exit code does not depend
 on the result; for that, use "fleet compliance --patches --strict".
 
-On a terminal, the table groups hosts by why they are not patched. In a pipe, it has a row
-for each missing patch. CSV has a record for each host. Choose another form with --by.
+The table groups hosts by why they are not patched, and CSV has a record for each host.
+With --by patch, both list the missing patches instead.
 
 Examples:
   fleet patch status

@@ -117,7 +117,7 @@ func (p *patchView) warnOfUnmatchedPatterns() bool {
 	for _, pattern := range patterns {
 		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", display.EscapeCell(pattern))
 		if definition.NamesAdvisory(pattern) {
-			fmt.Fprintln(p.env.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
+			fmt.Fprintln(p.env.Err, "the hosts may have no affected package; with apt, they need imported advisories: see fleet cve show --help")
 		}
 	}
 	return len(patterns) > 0

@@ -56,11 +56,10 @@ func patchStatus(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	form := cmdenv.Opt.Output.Get(c)
-	tableByHost := by == byHost || (by == "" && env.OutTTY)
 	switch {
 	case form == cmdenv.FormCSV && by == byPatch:
 		return cmdenv.WriteRows(env.Out, patchRecords(p.Set))
-	case form == cmdenv.FormTable && tableByHost:
+	case form == cmdenv.FormTable && by != byPatch:
 		return env.Print(c, cmdenv.Result{Table: p.writeOverview})
 	}
 	p.notesToStderr = true
@@ -111,7 +110,7 @@ func reportCells(r *patchspec.Report, asOf time.Time) []string {
 		strconv.Itoa(critical),
 		strings.Join(names, " "),
 	}
-	if r.Legacy() { // an older agent does not report the remaining columns
+	if r.Legacy() { // a stored report of 0.2.0 lacks the remaining columns
 		return cells
 	}
 

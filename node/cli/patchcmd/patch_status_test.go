@@ -12,7 +12,7 @@ func TestPlanOfBrokenPackage(t *testing.T) {
 		Format: 2, Patches: []patchspec.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patchspec.Failed, Reason: "not configured"}},
 		Plan: &patchspec.Plan{Repair: []string{"a.all"}, Steps: []patchspec.Step{{Action: patchspec.Upgrade, Name: "a.all", From: "2", To: "3"}}},
 	}
-	if got, want := fmt.Sprint(new(patchView).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
+	if got, want := fmt.Sprint(planRows(r)), "[[upgrade a.all 2 3 patch ] [repair a.all 2  not configured ]]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

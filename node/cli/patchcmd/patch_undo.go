@@ -134,9 +134,6 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 // exit status for that, or nil.
 func (p *patchView) reportUndoProblems() (exitStatus error) {
 	exitStatus = p.reportFailedHosts("cannot plan the undo")
-	if patchflags.Opt.Only.IsSet(p.c) && slices.ContainsFunc(p.Sorted(), rejectedCommand) {
-		p.env.Say("hosts that run release 0.4.0 reject --only and stay unchanged; upgrade them first")
-	}
 
 	for _, pattern := range p.Unmatched() {
 		p.env.Say("--only " + pattern + " matches no package that the run changed; see: fleet patch history --packages")
@@ -198,11 +195,6 @@ func (p *patchView) warnOfEarlyStop(u *patching.Undo) {
 	}
 	p.env.Say(fmt.Sprintf("warning: the run failed on %s, and the undo stops if one fails again; to continue instead, add --max-errors %d",
 		display.Count(failed, "host"), failed))
-}
-
-// rejectedCommand reports whether a host failed before it could start a report.
-func rejectedCommand(h *patching.Host) bool {
-	return h.Status == "Failed" && h.Report == nil
 }
 
 // warnOfUnrepairedPackages warns if an undo would revert working updates and leave a broken one.

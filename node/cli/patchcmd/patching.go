@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -17,11 +15,9 @@ import (
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
-	"fleet/node/spec/nodeset"
 	"fleet/node/spec/patchspec"
 )
 
@@ -47,22 +43,11 @@ func (p *patchView) printPlan() error {
 		return err
 	}
 
-	isForPerson := p.env.OutTTY && cmdenv.Opt.Output.Get(p.c) == cmdenv.FormTable && p.hasAllPlans()
-	err := p.show(func(w io.Writer) {
-		if isForPerson {
-			p.writeShortPlan(w, patchflags.Opt.Reboot.Get(p.c) != "never")
-			return
-		}
-		fmt.Fprintln(w, p.wantedLine())
-		p.writePatchTable(w, p.Wanted())
-		p.writeAdditionalPackages(w)
-		p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
-	})
-	if err != nil {
+	if err := p.show(p.writePlan); err != nil {
 		return err
 	}
 
-	if !isForPerson { // scripts parse stdout, so these tables go to stderr
+	if cmdenv.Opt.Output.Get(p.c) != cmdenv.FormTable { // programs parse stdout, so these tables go to stderr
 		p.writePlanSizes(p.env.Err)
 		p.writeHostTable(p.env.Err, []string{"CANNOT BE UNDONE", "REASON"}, irreversibleRows)
 	}
@@ -91,38 +76,6 @@ func (p *patchView) wantedLine() string {
 	}
 
 	return fmt.Sprintf("%s would be brought up to date on %s", display.Count(len(wanted), "package"), display.Count(len(hosts), "host"))
-}
-
-// writeAdditionalPackages lists the packages that would be installed along with the patches.
-func (p *patchView) writeAdditionalPackages(w io.Writer) {
-	hostsByPackage := map[string][]string{}
-	for _, h := range p.Sorted() {
-		if h.Report == nil {
-			continue
-		}
-		for _, name := range h.Report.With {
-			hostsByPackage[name] = append(hostsByPackage[name], h.Name)
-		}
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(hostsByPackage)) {
-		hosts := nodeset.Fold(hostsByPackage[name])
-		fmt.Fprintf(w, "%s  comes with them: %s\n", display.EscapeCell(hosts), display.EscapeCell(name))
-	}
-}
-
-// planRows returns a table row for each step of a host's planned package transaction, and for
-// each missing patch that the plan skips.
-func (p *patchView) planRows(r *patchspec.Report) [][]string {
-	mayReboot := patchflags.Opt.Reboot.Get(p.c) != "never"
-	steps := patching.Steps(r, mayReboot)
-	return operator.Map(steps, func(s patchspec.Step) []string {
-		reason := cmdenv.FirstOf(s.Reason, "patch")
-		if s.Action == patching.Repair || s.Action == patching.Skip {
-			reason = display.Truncate(s.Reason, reasonWidth)
-		}
-		return []string{s.Action, s.Name, s.From, s.To, reason}
-	})
 }
 
 // readInstallation reads installFlags.

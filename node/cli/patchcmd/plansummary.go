@@ -1,7 +1,6 @@
 package patchcmd
 
-// This file prints a plan for people: a summary, and then each package once. Piped output keeps the
-// separate tables of patches, steps and irreversible steps.
+// This file prints a plan: a summary, and then each package once.
 
 import (
 	"fmt"
@@ -16,33 +15,29 @@ import (
 	"fleet/node/spec/patchspec"
 )
 
-// hasAllPlans reports whether the hosts' steps include all patches that they would install. Release
-// 0.2.0 reports only the patches.
-func (p *patchView) hasAllPlans() bool {
-	return !slices.ContainsFunc(p.Sorted(), func(h *patching.Host) bool {
-		return h.Report != nil && h.Report.Plan == nil && len(h.Report.Of(patchspec.Missing)) > 0
-	})
-}
-
-func (p *patchView) writeShortPlan(w io.Writer, mayReboot bool) {
+func (p *patchView) writePlan(w io.Writer) {
 	fmt.Fprintln(w, p.wantedLine())
-	if line := p.planCounts(mayReboot); line != "" {
+	if line := p.planCounts(); line != "" {
 		fmt.Fprintln(w, line)
 	}
 	p.writePlanSizes(w)
 
-	p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON", "NOTE"}, func(r *patchspec.Report) (rows [][]string) {
-		for _, s := range patching.Steps(r, mayReboot) {
-			rows = append(rows, []string{s.Action, s.Name, s.From, s.To, stepReason(r, s), undoCell(r, s)})
-		}
-		return rows
-	})
+	p.writeHostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON", "NOTE"}, planRows)
 	p.writeHostLines(w, whyIrreversible)
+}
+
+// planRows returns a table row for each step of a host's planned package transaction, and for
+// each missing patch that the plan skips.
+func planRows(r *patchspec.Report) (rows [][]string) {
+	for _, s := range patching.Steps(r) {
+		rows = append(rows, []string{s.Action, s.Name, s.From, s.To, stepReason(r, s), undoCell(r, s)})
+	}
+	return rows
 }
 
 // planCounts counts the packages, each once, in a line such as "12 with a security fix, 2 to remove;
 // a reboot is needed on 3 hosts".
-func (p *patchView) planCounts(mayReboot bool) string {
+func (p *patchView) planCounts() string {
 	security, critical := map[string]bool{}, map[string]bool{}
 	for _, m := range p.Wanted() {
 		if m.Security() {
@@ -59,7 +54,7 @@ func (p *patchView) planCounts(mayReboot bool) string {
 		if h.Report == nil {
 			continue
 		}
-		for _, s := range patching.Steps(h.Report, mayReboot) {
+		for _, s := range patching.Steps(h.Report) {
 			if counted := packages[s.Action]; counted != nil {
 				counted[s.Name] = true
 			}

@@ -1,6 +1,6 @@
 package patchcmd
 
-// This file prints the patch status for people: hosts first, grouped by why they are not patched.
+// This file prints the patch status by host, grouped by why they are not patched.
 
 import (
 	"fmt"

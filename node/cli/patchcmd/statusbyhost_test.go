@@ -130,8 +130,8 @@ func TestStatusByPatch(t *testing.T) {
 	}
 }
 
-// On a terminal, a plan starts with its summary, and has one row for each package.
-func TestShortPlan(t *testing.T) {
+// A plan starts with its summary, and has one row for each package.
+func TestPlan(t *testing.T) {
 	planned := func() *patchspec.Report {
 		r := scanned(missing("openssl", "Critical", 3), missing("curl", "", 1))
 		upgrade := patchspec.Step{Action: patchspec.Upgrade, Name: "openssl.amd64", From: "1", To: "2"}
@@ -147,8 +147,7 @@ func TestShortPlan(t *testing.T) {
 	p := viewOf(map[string]*patchspec.Report{"web1": planned(), "web2": planned(), "old1": nil})
 
 	var out strings.Builder
-	const mayReboot = true
-	p.writeShortPlan(&out, mayReboot)
+	p.writePlan(&out)
 
 	const want = `2 packages would be brought up to date on 2 hosts
 2 with a security fix, 1 critical, 1 new; a reboot is needed on 2 hosts

@@ -57,7 +57,7 @@ func (a *Answers) needsFullOutput() bool { return a.fetchFull != nil }
 
 // unwrittenGroups groups the results that have not been printed, the largest group first.
 func (a *Answers) unwrittenGroups() []run.Group {
-	return a.Groups(a.written, a.needsFullOutput())
+	return a.Groups(a.written)
 }
 
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host

@@ -166,13 +166,8 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 		defer stopExplaining()
 	}
 
-	onOlderVoter := func() {
-		if v.live != nil {
-			fmt.Fprintln(v.env.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
-		}
-	}
 	ended := make(chan error, 1)
-	go func() { ended <- v.watch(ctx, req, onOlderVoter) }()
+	go func() { ended <- v.watch(ctx, req) }()
 
 	err := v.await(ctx, ended, stop)
 	stop(nil) // ends the background checks

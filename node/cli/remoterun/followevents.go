@@ -48,10 +48,6 @@ func (v *viewer) showOutput(piece *fleet.OutputPiece) {
 	}
 
 	v.progress.Clear()
-	if piece.Older {
-		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", display.EscapeCell(piece.Name))
-		return
-	}
 	v.live.add(piece)
 }
 

@@ -45,14 +45,14 @@ func RateControlText(concurrency, maxErrors string, hosts int) string {
 	atOnce, tolerated := c.Limits()
 	text := fmt.Sprintf("at most %d at once", atOnce)
 	if atOnce == hosts {
-		text = "all at once when the first ones have begun"
+		text = "no concurrency limit"
 	}
 
 	switch {
 	case tolerated >= hosts-1: // no host is left to stop by the time that the limit is exceeded
-		return text + ", whatever fails"
+		return text + "; continues after failures"
 	case tolerated == 0:
-		return text + ", until one fails"
+		return text + "; stops after the first failure"
 	}
-	return fmt.Sprintf("%s, until %d fail", text, tolerated+1)
+	return fmt.Sprintf("%s; stops after %d failures", text, tolerated+1)
 }

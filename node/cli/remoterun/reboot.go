@@ -43,8 +43,7 @@ func (a *Answers) expectReboot(documentName string, parameters map[string][]stri
 var outageKinds = []fleet.Kind{fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader}
 
 // watch displays the command's events until it ends. It survives an outage of up to v.a.patience.
-// onOlderVoter is called if the voter's release is too old for live output.
-func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, onOlderVoter func()) error {
+func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest) error {
 	var outageBegan time.Time // zero while there is no outage
 	finished := map[fleet.NodeID]bool{}
 	handle := func(ev fleet.WatchEvent) error {
@@ -61,7 +60,7 @@ func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, onOld
 	}
 
 	for {
-		err := run.Watch(ctx, v.api, req, onOlderVoter, handle)
+		err := v.api.Watch(ctx, req, handle)
 		outage := err != nil && ctx.Err() == nil && slices.Contains(outageKinds, fleet.KindOf(err))
 		if !outage || v.a.patience == 0 {
 			return err

@@ -272,22 +272,9 @@ func dryRun(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 		text := display.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if limits := RateControlText(concurrency, maxErrors, len(nodes)); limits != "" {
-			text += ": " + rewordLimits(limits)
+			text += ": " + limits
 		}
 		fmt.Fprintln(env.Err, text)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
-}
-
-// rewordLimits makes a result of RateControlText easier to read. That function's own wording
-// cannot change, because "command show" prints it on stdout, where scripts may read it.
-// For example, "at most 5 at once, until 3 fail" becomes "at most 5 at once; stops after 3 failures".
-func rewordLimits(text string) string {
-	return strings.NewReplacer(
-		"all at once when the first ones have begun", "no concurrency limit",
-		", whatever fails", "; continues after failures",
-		", until one fails", "; stops after the first failure",
-		", until ", "; stops after ",
-		" fail", " failures",
-	).Replace(text)
 }

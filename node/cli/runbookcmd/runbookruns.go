@@ -244,7 +244,7 @@ func writeRunHistory(w io.Writer, runs []fleet.ExecutionView) {
 		t.Add(display.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), display.Date(r.Due), runbooks.Starter(r),
 			string(r.Status), runbooks.Summary(r), display.PersonCell(r.Person, r.StartedBy))
 	}
-	t.DropEmpty(1).Write(w) // the last column, PERSON, is shown only if a run has one
+	t.Write(w)
 }
 
 // stopCurrentRun stops the run that the argument names, and returns it. It returns nil if there is none.

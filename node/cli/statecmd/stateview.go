@@ -107,7 +107,6 @@ func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 			string(r.Status), activated, windows.Summary(&r), display.PersonCell(r.Person, r.StartedBy))
 	}
 
-	t.DropEmpty(1)
 	if !named {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
 	}

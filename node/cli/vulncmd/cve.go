@@ -277,23 +277,7 @@ func findingTables(v fleet.Vulnerability, unknown []fleet.UnknownFacts) (folded,
 // data is not also unknown.
 func countOthers(r *fleet.DescribeExposureResult) (notAffected, unknown int) {
 	v := r.Vulnerabilities[0]
-	if r.NotAffected != nil {
-		return *r.NotAffected, r.Hosts - v.Hosts - v.Accepted - *r.NotAffected
-	}
-
-	// A voter before 0.6.0 gives only the names of the affected hosts.
-	found := map[string]bool{}
-	for _, f := range v.Findings {
-		for _, host := range f.Hosts {
-			found[host] = true
-		}
-	}
-	for _, u := range r.Unknown {
-		if !found[u.Name] {
-			unknown++
-		}
-	}
-	return r.Hosts - v.Hosts - v.Accepted - unknown, unknown
+	return *r.NotAffected, r.Hosts - v.Hosts - v.Accepted - *r.NotAffected
 }
 
 // tally counts the hosts of one CVE.

@@ -64,9 +64,6 @@ func groupPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err := readScanInputs(c, &s); err != nil {
 		return err
 	}
-	if _, err := hardening.Groups(c.Context, api); err != nil { // fails before any upload if the voters are too old
-		return err
-	}
 	if err := prepareContent(env, c, api, &s); err != nil {
 		return err
 	}

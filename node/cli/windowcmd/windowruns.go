@@ -42,7 +42,6 @@ func windowHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			t.Add(runSource(&r), display.ShortRunID(&r), due, string(r.Status), windows.Summary(&r), person)
 		}
 
-		t.DropEmpty(1)    // PERSON is shown only if a run has one
 		if c.NArg() > 0 { // WINDOW would be the same in every row
 			t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[1:] })
 		}

@@ -9,7 +9,7 @@ import (
 	"fleet/node/protocol/patchwire"
 )
 
-// The texts are those that release 0.4.0 writes and reads.
+// The texts are those in the stored commands of release 0.4.0.
 func TestEncodingIsFrozen(t *testing.T) {
 	for text, position := range map[string]patchwire.Position{
 		"reworded":                                  {},
@@ -25,10 +25,9 @@ func TestEncodingIsFrozen(t *testing.T) {
 		}
 	}
 
-	parameters := map[string][]string{}
-	patchwire.Others{Later: []fleet.NodeID{"a", "b"}}.AddTo(parameters)
-	if want := []string{"later-hosts a b", "offline-hosts "}; !slices.Equal(parameters["FirstSeen"], want) {
-		t.Errorf("the other hosts are encoded as %q, want %q", parameters, want)
+	stored := installation("id", 10, "", "later-hosts a b", "offline-hosts ")
+	if got := patchwire.OthersOf(stored, engine.Parameter); !slices.Equal(got.Later, []fleet.NodeID{"a", "b"}) || got.Offline != nil {
+		t.Errorf("the other hosts are decoded as %+v, want a and b as later hosts", got)
 	}
 
 	remark := fleet.PatchRemark{Canary: true, Rebooted: true, Unmatched: []string{"a", "b"}, Left: "any text"}

@@ -46,19 +46,6 @@ func (ch *Change) Annotate(key string, value any) {
 	}
 }
 
-// dropOptional removes the annotations if all of them are the gateway's own bookkeeping, without
-// which the change still does what the client asked for. It reports whether it removed any.
-func (ch *Change) dropOptional() bool {
-	for key := range ch.Annotations {
-		if key != writeAnnotation && key != regionAnnotation && key != fleet.WarningsAnnotation {
-			return false
-		}
-	}
-	had := len(ch.Annotations) > 0
-	ch.Annotations = nil
-	return had
-}
-
 // Rename sets the name that SSM clients see.
 func (ch *Change) Rename(name string) {
 	if name == ch.Name {
@@ -116,26 +103,16 @@ func Define(
 		return old, nil
 	}
 
-	if err := ch.commit(ctx, c.API, k, old); err != nil {
+	if err := ch.commit(ctx, c.API, k); err != nil {
 		return nil, err
 	}
 	WarnOfOtherRegion(c, old)
 	return ch.appliedTo(*old, c.API), nil
 }
 
-// commit sends the change to the fleet. It can remove optional annotations from ch.
-func (ch *Change) commit(ctx context.Context, api *client.Client, k *Kind, old *fleet.DefinitionView) error {
+// commit sends the change to the fleet.
+func (ch *Change) commit(ctx context.Context, api *client.Client, k *Kind) error {
 	_, err := api.Define(ctx, k.Type, []client.Change{ch.Change})
-
-	// Voters below feature level 5 reject annotations. That can be the cause only if the definition
-	// has none yet. In that case, try again without them, unless the client asked for one.
-	rejected := fleet.KindOf(err) == fleet.Conflict || fleet.KindOf(err) == fleet.Invalid
-	if rejected && len(old.Annotations) == 0 {
-		if dropped := ch.dropOptional(); dropped {
-			_, err = api.Define(ctx, k.Type, []client.Change{ch.Change})
-		}
-	}
-
 	if fleet.KindOf(err) == fleet.Conflict {
 		return fmt.Errorf("%w: %w", ErrEditConflict, err)
 	}

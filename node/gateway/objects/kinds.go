@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/gateway/awserr"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
@@ -56,9 +55,4 @@ func (k *Kind) WithoutARN(text string) string {
 // NotFound returns SSM's error for an unknown ID.
 func (k *Kind) NotFound(id string) error {
 	return fleet.CodeErrorf(fleet.NotFound, k.Missing, "%s %s does not exist", definitions.TypeName(k.Type), id)
-}
-
-// LacksType reports whether reading definitions failed because the voters' release does not have their type.
-func LacksType(err error) bool {
-	return err != nil && (awserr.KindOf(err) == fleet.Invalid || awserr.KindOf(err) == fleet.NotFound)
 }

@@ -45,10 +45,6 @@ func listHostExecutions(ctx context.Context, c *call.Call, id string) ([]model.A
 	}
 
 	found, err := hostExecutions(ctx, c, name, "")
-	if fleet.UnknownOperation.In(err) {
-		c.Warn("the runs that hosts have scheduled are not listed, because the voters need an upgrade")
-		return nil, nil
-	}
 	if err != nil {
 		return nil, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
 	}

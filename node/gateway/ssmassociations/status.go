@@ -82,14 +82,6 @@ func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now t
 	}
 
 	d.Overview = associationOverview(v, now)
-
-	// Voters up to 0.5.0 omit the times above.
-	if r := v.Rollout; v.LastRollout == 0 && r != nil && len(r.Steps) > 0 {
-		d.LastExecutionDate = shapes.TimeOf(r.Started)
-		if r.Status == fleet.ExecutionSuccess {
-			d.LastSuccessfulExecutionDate = d.LastExecutionDate
-		}
-	}
 }
 
 // associationOverview summarizes the status of an association's newest version. Until that

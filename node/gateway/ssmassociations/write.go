@@ -55,9 +55,7 @@ func writeAssociation(
 	if err := next.setRunbook(ctx, c, req); err != nil {
 		return err
 	}
-	if err := next.setMode(ctx, c, old); err != nil {
-		return err
-	}
+	next.setMode(old)
 	if err := next.setPatchDefaults(ctx, c, old); err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ package ssmcompliance
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"strings"
 	"time"
 
@@ -40,9 +39,6 @@ func addCustomCompliance(ctx context.Context, c *call.Call, table string, ids []
 	}
 	for _, row := range rows {
 		id := fleet.NodeID(row["node_id"])
-		if !slices.Contains(ids, id) {
-			continue // a server of an older release ignores ids, and returns the rows of all hosts
-		}
 		if !isCustomCompliance(row["ComplianceType"]) {
 			c.Warn(row["node"] + " has an entry of " + ssminventory.ComplianceType + " without a valid ComplianceType")
 			continue

@@ -120,7 +120,7 @@ func itemsOfBatch(
 	}
 
 	i := slices.IndexFunc(custom, func(t inventoryspec.Type) bool { return t.Name == ssminventory.ComplianceType })
-	if i >= 0 {
+	if i >= 0 && len(ids) > 0 { // a query without IDs would return all hosts
 		if err := addCustomCompliance(ctx, c, custom[i].Table, ids, all); err != nil {
 			return nil, err
 		}

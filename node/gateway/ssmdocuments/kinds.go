@@ -56,10 +56,10 @@ func KindOf(ctx context.Context, c *call.Call, name string) (_ *objects.Kind, ex
 	for _, k := range documentKinds {
 		const withContents = false
 		newest, err := definitions.Newest(ctx, c.API, k.Type, withContents, name)
+		if awserr.KindOf(err) == fleet.Denied {
+			continue // the caller may not read this kind
+		}
 		if err != nil {
-			if awserr.KindOf(err) == fleet.Denied || objects.LacksType(err) {
-				continue // the caller may not read this kind, or the servers are too old to have it
-			}
 			return nil, false, err
 		}
 

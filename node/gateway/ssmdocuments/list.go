@@ -64,9 +64,6 @@ func allDocuments(ctx context.Context, c *call.Call) ([]listedDocument, error) {
 	for _, k := range documentKinds {
 		const withContents = true
 		stored, err := objects.List(ctx, c, k, withContents)
-		if k != objects.Document && objects.LacksType(err) {
-			continue // the servers' release predates this kind
-		}
 		if err != nil {
 			return nil, err
 		}

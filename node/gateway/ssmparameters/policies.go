@@ -17,8 +17,6 @@ import (
 	"fleet/node/spec/parampolicy"
 	"fleet/node/spec/paramstore"
 	"fleet/node/ssm"
-	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 const (
@@ -72,7 +70,7 @@ func checkPolicy(p parampolicy.Policy) error {
 }
 
 // annotatePolicies replaces a parameter's policies with those in a request's field, unless it is empty.
-func annotatePolicies(ctx context.Context, c *call.Call, text string, ch *objects.Change) error {
+func annotatePolicies(text string, ch *objects.Change) error {
 	if text == "" {
 		return nil
 	}
@@ -81,16 +79,8 @@ func annotatePolicies(ctx context.Context, c *call.Call, text string, ch *object
 		return err
 	}
 
-	var who fleet.GetCallerIdentityResult
-	if err := ops.GetCallerIdentity.Call(ctx, c.API, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-		return err
-	}
-
-	// Older voters enforce nothing. Without the status, their upgrade will not delete the parameter either.
-	if who.FeatureLevel >= entry.Level7 {
-		for i := range policies {
-			policies[i].Status = parampolicy.Pending
-		}
+	for i := range policies {
+		policies[i].Status = parampolicy.Pending
 	}
 	ch.Annotate(fleet.PoliciesAnnotation, policies)
 	return nil
@@ -106,9 +96,9 @@ func warnOfPolicies(c *call.Call, v *fleet.DefinitionView) {
 	})
 
 	switch {
-	case stored != "" && len(enforced) == 0:
+	case stored != "" && len(enforced) == 0: // they were stored before feature level 7
 		c.Warn("the policies of parameter " + v.Name + " have no effect: it does not expire, and no notification is sent; " +
-			"to enforce them, send them again once all voters are upgraded")
+			"to enforce them, send them again")
 	case enforced.Expired(c.API.Time()):
 		c.Warn("the Expiration of parameter " + v.Name + " is in the past, so it is about to be deleted")
 	case announcesExpiry && !expires:

@@ -136,7 +136,7 @@ func newParameterVersion(
 	if err := checkParameterValue(ch); err != nil {
 		return err
 	}
-	if err := annotatePolicies(ctx, c, req.Policies, ch); err != nil {
+	if err := annotatePolicies(req.Policies, ch); err != nil {
 		return err
 	}
 	if err := annotateParameter(req, ch); err != nil {

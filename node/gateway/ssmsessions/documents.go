@@ -101,7 +101,7 @@ func planSession(ctx context.Context, c *call.Call, req *model.StartSessionReque
 	names := slices.Compact([]string{name, sessionShellDocument}) // the default document has the preferences
 	const withContents = true
 	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, withContents, names...)
-	if err != nil && !objects.LacksType(err) { // older servers cannot store session documents, but the standard ones work
+	if err != nil {
 		return nil, err
 	}
 

@@ -16,8 +16,6 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
-	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 const searchedRollouts = 50 // how far back to search for the last successful rollout
@@ -85,13 +83,7 @@ func keepsRevision(ctx context.Context, api *client.Client, stored *fleet.Associ
 		return false
 	}
 	edited, err := association.Parse(content)
-	if err != nil || !association.OnlyRedescribed(active, edited) {
-		return false
-	}
-
-	var who fleet.GetCallerIdentityResult
-	err = ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
-	return err == nil && who.FeatureLevel >= entry.Level8
+	return err == nil && association.OnlyRedescribed(active, edited)
 }
 
 // ClusterNotes returns the notes of ImpactOf about hosts that would be drained together.

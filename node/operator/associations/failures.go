@@ -11,8 +11,6 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/compat"
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 )
@@ -79,14 +77,6 @@ func countsAsFailed(host *fleet.InvocationEvent) bool {
 	return true
 }
 
-// explainOldHost rewords an older host's rejection of hooks, which names only a reserved parameter.
-func explainOldHost(reason string) string {
-	if compat.NamesMarker(reason, document.Hooks) {
-		return "the host needs release 0.5.0 for the scripts Before, After and Health"
-	}
-	return reason
-}
-
 // reasonOf returns why a host failed, with the last line of its stderr if that adds anything, as in
 // "exit code 1: nginx: configuration test failed".
 func reasonOf(host *fleet.InvocationEvent) string {
@@ -94,7 +84,7 @@ func reasonOf(host *fleet.InvocationEvent) string {
 	if outcome == "Failed" {
 		outcome = fmt.Sprint("exit code ", host.ResponseCode)
 	}
-	reason := cmp.Or(explainOldHost(host.Reason), outcome)
+	reason := cmp.Or(host.Reason, outcome)
 
 	// Steps also print diffs of files on stderr, which are not error messages.
 	stderr := strings.TrimSpace(fileDiff.ReplaceAllString(run.Text(host.Stderr), ""))

@@ -83,7 +83,7 @@ func Groups(hosts []fleet.AssociationHost) (groups []Group) {
 	}
 	index := map[groupKey]int{}
 	for _, h := range hosts {
-		key := groupKey{h.Status, explainOldHost(h.Reason), CurrentChanges(&h)}
+		key := groupKey{h.Status, h.Reason, CurrentChanges(&h)}
 		if _, known := index[key]; !known {
 			index[key] = len(groups)
 			groups = append(groups, Group{Status: key.status, Reason: key.reason, Changes: key.changes})

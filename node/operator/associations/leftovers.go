@@ -13,7 +13,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/targets"
 )
 
 // Leftovers warns about what the active version has set up, and d no longer manages. It is for a Draft
@@ -51,27 +50,17 @@ func WatchFollowers(ctx context.Context, api *client.Client, documents []string)
 	}
 }
 
-func (d *Draft) leftoversOf(active *Draft) (warnings []fleet.Warning) {
+func (d *Draft) leftoversOf(active *Draft) []fleet.Warning {
 	if active == nil || d.err != nil {
 		return nil
 	}
 	resources, rules := active.steps.Leftovers(d.steps)
 
 	// A host removes the earlier rules in the last port step of the new version.
-	hasPortStep := slices.ContainsFunc(d.steps.Claims, func(c document.Claim) bool { return c.PortRule() != "" })
-	if !hasPortStep {
-		return leftoverWarnings(d.name, "hosts keep", resources, rules)
+	if slices.ContainsFunc(d.steps.Claims, func(c document.Claim) bool { return c.PortRule() != "" }) {
+		rules = nil
 	}
-
-	warnings = leftoverWarnings(d.name, "hosts keep", resources, nil)
-	if len(rules) == 0 {
-		return warnings
-	}
-	if old := d.hostsWhere(targets.Before060); len(old) > 0 {
-		who := fmt.Sprintf("hosts older than 0.6.0 (%s) keep", fleet.FewOf(targets.Names(old)))
-		warnings = append(warnings, leftoverWarnings(d.name, who, nil, rules)...)
-	}
-	return warnings
+	return leftoverWarnings(d.name, resources, rules)
 }
 
 // RemovalLeftovers warns about what hosts keep if an association is removed. Call it beforehand.
@@ -81,7 +70,7 @@ func RemovalLeftovers(ctx context.Context, api *client.Client, name string) []fl
 		return nil
 	}
 	resources, rules := active.steps.Leftovers(document.Inspection{})
-	return leftoverWarnings(name, "hosts keep", resources, rules)
+	return leftoverWarnings(name, resources, rules)
 }
 
 // activeDraft inspects the version that hosts apply. It returns nil if there is none.
@@ -98,16 +87,16 @@ func activeDraft(ctx context.Context, api *client.Client, name string) *Draft {
 }
 
 // leftoverWarnings lists port rules apart from other resources, because each can keep access open.
-func leftoverWarnings(name, whoKeeps string, resources, rules []string) (warnings []fleet.Warning) {
+func leftoverWarnings(name string, resources, rules []string) (warnings []fleet.Warning) {
 	if len(rules) > 0 {
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("association %s: %s firewall rules that it no longer manages: %s", name, whoKeeps, operator.Some(rules)),
+			Message: fmt.Sprintf("association %s: hosts keep firewall rules that it no longer manages: %s", name, operator.Some(rules)),
 			Remedy:  "Fleet-Port with the same Port and Source and the opposite State replaces such a rule, and overrides wider ones for that source",
 		})
 	}
 	if len(resources) > 0 {
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("association %s: %s what it no longer manages: %s", name, whoKeeps, operator.Some(resources)),
+			Message: fmt.Sprintf("association %s: hosts keep what it no longer manages: %s", name, operator.Some(resources)),
 			Remedy:  "to undo that, apply a step that reverses it, such as one with state: absent or removeGroups",
 		})
 	}

@@ -223,25 +223,16 @@ func (d *Draft) Mistakes() (all []fleet.Warning) {
 
 // UnsafeCheck returns the reasons why an association with Check=True could change a host.
 //
-// That parameter asks the steps only to report what they would change, but not every step or agent
-// release honors it. If there are reasons, the caller should store the association paused, which hosts
-// of every release respect.
+// That parameter asks the steps only to report what they would change, but not every step honors it.
+// If there are reasons, the caller should store the association paused.
 func (d *Draft) UnsafeCheck() []fleet.Warning {
-	if !document.AsksForCheck(d.a.Parameters) && !d.steps.ChecksPackage {
+	if !document.AsksForCheck(d.a.Parameters) {
 		return nil
 	}
 
-	reasons := d.report(d.steps.Unchecked) // these steps can change a host of any release
+	reasons := d.report(d.steps.Unchecked)
 	if d.err != nil {
 		reasons = append(reasons, d.warning("Document", "", "cannot inspect its steps: %v", d.err))
-	}
-	if d.mayHaveOldHosts(targets.Before040) {
-		// These steps have no check input of their own, which hosts before 0.4.0 require.
-		reasons = append(reasons, d.report(d.steps.Implied)...)
-	}
-	if d.steps.ChecksPackage && d.mayHaveOldHosts(targets.Before050) {
-		reasons = append(reasons, d.warning("Document", "upgrade them first: fleet upgrade --help",
-			"hosts older than 0.5.0 cannot check a software package"))
 	}
 
 	if len(reasons) == 0 {
@@ -249,14 +240,6 @@ func (d *Draft) UnsafeCheck() []fleet.Warning {
 	}
 	return append(reasons, d.warning("Check", "fix the steps above, store it again, and then run: fleet state resume "+d.name,
 		"this check can change hosts unless it is paused; each new version is stored paused"))
-}
-
-// mayHaveOldHosts reports whether a matching host runs an old release, or an unknown one.
-func (d *Draft) mayHaveOldHosts(isOld func(fleet.NodeView) bool) bool {
-	if _, err := d.linter.nodes(); err != nil {
-		return true
-	}
-	return slices.ContainsFunc(d.hosts(), func(n fleet.NodeView) bool { return n.AgentVersion == "" || isOld(n) })
 }
 
 // UnsafeTasks warns about the tasks of a resolved window that can change hosts despite Check=True.
@@ -271,14 +254,6 @@ func (l *Linter) UnsafeTasks(w *fleet.Window) (warnings []fleet.Warning) {
 		d := &Draft{linter: l, a: asAssociation}
 		if err := d.inspect(); err == nil {
 			warnings = append(warnings, d.report(d.steps.Unchecked)...)
-		}
-
-		nodes, _ := l.nodes() // a Linter skips what the caller cannot read
-		if d.steps.ChecksPackage && slices.ContainsFunc(windows.Matching(nodes, w), targets.Before050) {
-			warnings = append(warnings, fleet.Warning{
-				Message: "task " + t.Name + ": hosts older than 0.5.0 cannot check a software package, and may install it",
-				Remedy:  "upgrade them first: fleet upgrade --help",
-			})
 		}
 	}
 	return warnings

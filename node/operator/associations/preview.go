@@ -16,7 +16,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
@@ -216,13 +215,10 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 // explainRejection rewords the voters' rejection of a dry run. A dry run is a command with the
 // reserved parameter DryRunOnly, and an error about that name would mean nothing to the user.
 func explainRejection(err error) error {
-	switch {
-	case !compat.NamesMarker(err.Error(), document.DryRunOnly):
-		return err
-	case fleet.KindOf(err) == fleet.Denied:
+	if fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), document.DryRunOnly) {
 		return errors.New("a role that is limited to certain documents does not allow dry runs")
 	}
-	return errors.New("the voters need release 0.5.0")
+	return err
 }
 
 func isOffline(n fleet.NodeView) bool { return n.PingStatus == fleet.PingConnectionLost }
@@ -234,8 +230,8 @@ func notChecked(reason string) Preview {
 // previewOf reads a host's answer. It keeps only reports and diffs, because the rest of a script's
 // output can contain secrets.
 func previewOf(i *fleet.InvocationEvent) (p Preview) {
-	if compat.NamesMarker(i.Reason, document.DryRunOnly) {
-		return notChecked("the host needs release 0.5.0")
+	if i.Code() == fleet.HostTooOld {
+		return notChecked("the host needs an upgrade")
 	}
 	// A host counts as online for a while after it has gone.
 	if slices.Contains([]fleet.ReasonCode{fleet.HostNotReached, fleet.HostOffline, fleet.HostAbandoned}, i.Code()) {

@@ -8,8 +8,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // RetryWarnings names the associations for which a change of these parameters starts a failed
@@ -27,21 +25,19 @@ type ValueImpact struct {
 
 // ImpactOfValues returns the impact of changing plaintext parameters. Call it before the change.
 func ImpactOfValues(ctx context.Context, api *client.Client, parameters []string) ValueImpact {
-	return valueImpact(ctx, api, parameters, func() bool { return false })
+	const passesFailedValues = false
+	return valueImpact(ctx, api, parameters, passesFailedValues)
 }
 
 // ImpactOfSecrets is ImpactOfValues for secrets, which wait for a failed version, but not for another
 // parameter's failed value.
 func ImpactOfSecrets(ctx context.Context, api *client.Client, secrets []string) ValueImpact {
-	return valueImpact(ctx, api, secrets, func() bool {
-		var who fleet.GetCallerIdentityResult
-		err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
-		return err == nil && who.FeatureLevel >= entry.Level8
-	})
+	const passesFailedValues = true
+	return valueImpact(ctx, api, secrets, passesFailedValues)
 }
 
-// valueImpact calls passesFailedValues to learn whether the parameters get a rollout of their own.
-func valueImpact(ctx context.Context, api *client.Client, parameters []string, passesFailedValues func() bool) (impact ValueImpact) {
+// valueImpact returns the impact of new values. passesFailedValues is whether they get a rollout of their own.
+func valueImpact(ctx context.Context, api *client.Client, parameters []string, passesFailedValues bool) (impact ValueImpact) {
 	all, err := List(ctx, api)
 	if err != nil {
 		return impact
@@ -67,7 +63,7 @@ func valueImpact(ctx context.Context, api *client.Client, parameters []string, p
 		causes := slices.DeleteFunc(Unapplied(ctx, api, v), isChanged)
 		if v.ActiveVersion != 0 && v.Version != v.ActiveVersion {
 			causes = []string{fmt.Sprintf("its version %d", v.Version)}
-		} else if len(causes) == 0 || (v.ActiveVersion != 0 && passesFailedValues()) {
+		} else if len(causes) == 0 || (v.ActiveVersion != 0 && passesFailedValues) {
 			continue
 		}
 

@@ -28,13 +28,6 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 		warnings = append(warnings, d.warning("cron", remedy, "the schedule has no time zone, so it is in UTC"))
 	}
 
-	// Some hosts may run a release that lacks a feature of the association.
-	stepsNeeding040, stepsNeeding050 := d.steps.Recent, d.steps.Late
-	warnings = append(warnings, d.upgradeWarnings(stepsNeeding040, "0.4.0", targets.Before040)...)
-	warnings = append(warnings, d.upgradeWarnings(stepsNeeding050, "0.5.0", targets.Before050)...)
-	warnings = append(warnings, d.hookWarnings()...)
-	warnings = append(warnings, d.freezeWarnings()...)
-
 	// A check is a dry run, which only the document's current version is known to honor.
 	if d.a.FollowDocuments && document.AsksForCheck(d.a.Parameters) {
 		const remedy = "remove --follow-documents, or FollowDocuments in a file"
@@ -42,19 +35,6 @@ func (d *Draft) settingWarnings() (warnings []fleet.Warning) {
 		warnings = append(warnings, d.warning("FollowDocuments", remedy, problem))
 	}
 	return warnings
-}
-
-// upgradeWarnings names the hosts that are too old for steps that need a release.
-func (d *Draft) upgradeWarnings(steps []string, release string, isOld func(fleet.NodeView) bool) []fleet.Warning {
-	if len(steps) == 0 {
-		return nil
-	}
-	old := d.hostsWhere(isOld)
-	if len(old) == 0 {
-		return nil
-	}
-	return []fleet.Warning{d.warning("Document", "upgrade those hosts first: fleet upgrade --help",
-		"step %s needs release %s, and will fail on %s", steps[0], release, fleet.FewOf(targets.Names(old)))}
 }
 
 // hostsWhere returns those of the association's hosts that meet a condition.
@@ -65,33 +45,6 @@ func (d *Draft) hostsWhere(matches func(fleet.NodeView) bool) (hosts []fleet.Nod
 		}
 	}
 	return hosts
-}
-
-// hookWarnings names the hosts that are too old for the association's hooks.
-func (d *Draft) hookWarnings() []fleet.Warning {
-	hooks := association.HooksOf(d.a).Names()
-	if len(hooks) == 0 {
-		return nil
-	}
-	old := d.hostsWhere(targets.Before050)
-	if len(old) == 0 {
-		return nil
-	}
-	return []fleet.Warning{d.warning(hooks[0], "upgrade those hosts first: fleet upgrade --help",
-		"the script %s needs release 0.5.0, so every run will fail on %s", hooks[0], fleet.FewOf(targets.Names(old)))}
-}
-
-// freezeWarnings names the hosts that are too old for SkipDuringFreeze.
-func (d *Draft) freezeWarnings() []fleet.Warning {
-	if !d.a.SkipDuringFreeze || association.RunByVoters(d.a) {
-		return nil
-	}
-	old := d.hostsWhere(targets.Before060)
-	if len(old) == 0 {
-		return nil
-	}
-	return []fleet.Warning{d.warning("SkipDuringFreeze", "upgrade those hosts first: fleet upgrade --help",
-		"skipping runs needs release 0.6.0, so once a freeze is stored, scheduled runs will fail on %s", fleet.FewOf(targets.Names(old)))}
 }
 
 // MissingGrants names the secrets that some hosts have no grant for. It returns nothing if

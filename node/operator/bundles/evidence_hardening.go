@@ -17,7 +17,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/operator/copying"
-	"fleet/node/operator/definitions"
 	"fleet/node/operator/hardening"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/digestfile"
@@ -33,9 +32,7 @@ const (
 // addHardening adds the results of the hardening scans, and returns notes on what is missing.
 func (f *Folder) addHardening(ctx context.Context, api *client.Client, nodes []fleet.NodeView, o *EvidenceOptions) (notes []string, _ error) {
 	report, err := hardening.ReadReport(ctx, api, hardening.Selection{})
-	if errors.Is(err, definitions.ErrOldVoters) || (err == nil && report.IsEmpty()) {
-		return nil, nil
-	} else if err != nil {
+	if err != nil || report.IsEmpty() {
 		return nil, err
 	}
 

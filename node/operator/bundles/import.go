@@ -40,7 +40,7 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 
 	// An unreadable signer is not trusted, but the others still are.
 	listing, omissions := operator.WithOmissions(ctx)
-	stored, err := snapshots.Stored(listing, api, fleet.BundleSignerType)
+	stored, err := definitions.AllReadable(listing, api, fleet.BundleSignerType)
 	if err != nil {
 		return nil, err
 	}

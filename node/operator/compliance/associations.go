@@ -27,7 +27,7 @@ import (
 )
 
 // Associations returns a Standing for each association that the caller may read, now or on the
-// past day at. A voter of an older release has none.
+// past day at.
 func Associations(ctx context.Context, api *client.Client, at string) ([]*Standing, error) {
 	return associationStandings(ctx, api, at, "")
 }
@@ -51,9 +51,6 @@ func HiddenAssociations(ctx context.Context, api *client.Client) (notes []string
 // associationStandings reports on the day at, or on the present if at is empty.
 func associationStandings(ctx context.Context, api *client.Client, at string, host fleet.NodeID) ([]*Standing, error) {
 	views, err := api.Associations(ctx, "")
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil, nil
-	}
 	if err != nil {
 		return nil, err
 	}

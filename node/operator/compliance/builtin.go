@@ -5,7 +5,6 @@ package compliance
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -33,9 +32,7 @@ SELECT node, node_id, FailedCount, PassedCount, ManualCount, Content, ContentSHA
 // builtInRules returns the rules for exploited vulnerabilities and, if scans is set, for each hardening profile.
 func builtInRules(ctx context.Context, api *client.Client, at string, scans bool) (rules []fleet.DefinitionView, _ error) {
 	sets, err := definitions.All(ctx, api, fleet.AdvisoriesType)
-	if errors.Is(err, definitions.ErrOldVoters) {
-		return nil, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(sets, func(v fleet.DefinitionView) bool { return v.Name == string(advisory.KEV) }) {

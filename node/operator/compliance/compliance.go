@@ -92,7 +92,7 @@ func (s *Standing) fail(ctx context.Context, api *client.Client, at string, caus
 	return err
 }
 
-// queriedNodes lists the hosts that existed on the day at. It works with voters of any release.
+// queriedNodes lists the hosts that existed on the day at.
 func queriedNodes(ctx context.Context, api *client.Client, at string) (nodes []fleet.QueriedNode, err error) {
 	const maxRows = 100_000
 	req := fleet.QueryInventoryRequest{Query: "SELECT node_id, node FROM node ORDER BY 2, 1", At: at, MaxRows: maxRows}

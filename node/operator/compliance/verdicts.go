@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
@@ -25,9 +24,6 @@ import (
 // ruleVerdicts runs a rule's query and returns a verdict for every host.
 func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (hosts []Verdict, warnings []string, err error) {
 	f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql, ListNodes: true})
-	if query.Rejected(err) { // either the voter lacks ListNodes, or the SQL is invalid and fails again
-		f, err = runRuleOnOldVoter(ctx, api, at, sql)
-	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -98,31 +94,6 @@ func valuesByColumn(columns []string, row []any) map[string]any {
 		values[key] = row[i]
 	}
 	return values
-}
-
-// readsPatchScans matches SQL that has the table patch or patch_summary after FROM, JOIN or a comma.
-var readsPatchScans = lazyregexp.New(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
-
-// runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
-// check patch scans, so it cannot show that a host passes a rule about them.
-func runRuleOnOldVoter(ctx context.Context, api *client.Client, at, sql string) (*findings, error) {
-	const problem = "the voter runs an older release that does not check patch scans or past outages: upgrade it"
-	f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql})
-	if err != nil {
-		return nil, err
-	}
-
-	f.Warnings = append(f.Warnings, problem)
-	f.Nodes, err = queriedNodes(ctx, api, at)
-	if err != nil {
-		return nil, err
-	}
-	if readsPatchScans.MatchString(sql) {
-		for _, n := range f.Nodes {
-			f.Unknown = append(f.Unknown, fleet.UnknownFacts{InstanceId: n.InstanceId, Problem: problem})
-		}
-	}
-	return f, nil
 }
 
 // A verdictIndex finds verdicts by host ID or by lowercase name, because a rule need not select IDs.
@@ -214,9 +185,6 @@ func resolveDuplicateNames(ctx context.Context, api *client.Client, at, sql stri
 		}
 
 		f, err := runRule(ctx, api, at, fleet.QueryInventoryRequest{Query: sql, Exclude: excluded})
-		if round == 0 && query.Rejected(err) {
-			break // an older voter cannot exclude hosts, so markViolations flags all namesakes
-		}
 		if err != nil {
 			return err
 		}

@@ -16,8 +16,6 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/compat"
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -308,11 +306,6 @@ func (a *attempt) runningHostNames() map[fleet.NodeID]string {
 // failure returns why a host's step failed, and whether another attempt may resume it.
 func (h *Host) failure(result *fleet.InvocationEvent) (reason string, retry bool) {
 	reason = cmp.Or(strings.TrimSpace(run.Text(result.Stderr)), result.Reason, result.StatusDetails)
-
-	// An older host rejects the action by name, which does not tell the user which flag needs it.
-	if compat.RejectsAction(reason, document.ActionCopyV2) {
-		reason += "; --delete and --dry-run need release 0.4.0"
-	}
 	if result.ResponseCode == filecopy.CodeRetry && h.dialErr != nil {
 		reason += " (" + h.dialErr.Error() + ")"
 	}

@@ -288,15 +288,15 @@ func ParseID(text string) (string, error) {
 func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	result, err := api.Exposure(ctx, req)
 	if err != nil {
-		// If the voters are too old to know advisories, report that as the cause.
-		if _, listErr := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(listErr, definitions.ErrOldVoters) {
-			return nil, listErr
-		}
 		return result, err
 	}
 
-	if req.CVE != "" && !req.ByHost && len(result.Vulnerabilities) != 1 {
+	aboutOneCVE := req.CVE != "" && !req.ByHost
+	if aboutOneCVE && len(result.Vulnerabilities) != 1 {
 		return nil, fleet.Errorf(fleet.Corrupt, "the voter described %d vulnerabilities instead of one", len(result.Vulnerabilities))
+	}
+	if aboutOneCVE && result.NotAffected == nil {
+		return nil, fleet.Errorf(fleet.Corrupt, "the voter did not count the hosts that are not affected")
 	}
 	return result, nil
 }

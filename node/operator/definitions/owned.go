@@ -78,7 +78,6 @@ func (o Owned) Put(ctx context.Context, api *client.Client) (PutResult, error) {
 
 // plan reads the current state, and returns the change to send and the result if it succeeds.
 func (o Owned) plan(ctx context.Context, api *client.Client) (change client.Change, result PutResult, _ error) {
-	// Read the status first, because with older voters its error tells the user to upgrade.
 	status, err := o.Status()
 	if err != nil {
 		return change, result, err

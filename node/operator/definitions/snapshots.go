@@ -2,7 +2,6 @@ package definitions
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"fleet/node/api/client"
@@ -11,18 +10,12 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-// ErrNoSnapshots is the error of a fleet whose voters are too old for snapshots.
-var ErrNoSnapshots = fleet.Errorf(fleet.Conflict, "snapshots and bundles require release 0.4.0 on all voters").
-	WithHint("upgrade them: fleet upgrade --help")
-
 // CheckSnapshot returns an error unless a host could use a value of the parameter Snapshot.
 func CheckSnapshot(ctx context.Context, api *client.Client, name string) error {
 	var names []string
 	for _, typ := range []string{fleet.SnapshotType, fleet.SnapshotLabelType} {
 		all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ})
-		if fleet.KindOf(err) == fleet.NotFound {
-			return ErrNoSnapshots
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		names = append(names, Names(all.Definitions)...)
@@ -37,9 +30,6 @@ func CheckSnapshot(ctx context.Context, api *client.Client, name string) error {
 // DefaultSnapshot returns the snapshot or label that is the fleet's default, or "".
 func DefaultSnapshot(ctx context.Context, api *client.Client) (string, error) {
 	stored, err := AllReadable(ctx, api, fleet.SnapshotDefaultType)
-	if errors.Is(err, ErrOldVoters) {
-		return "", nil // they cannot store a default
-	}
 	if err != nil {
 		return "", err
 	}

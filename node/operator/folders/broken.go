@@ -3,21 +3,19 @@ package folders
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // BrokenWork asks the voters for the standing work that could not run, would fail or would match
 // no host after the plan. It covers all work in the folder, and other work that the plan affects.
 func (p *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []fleet.Warning, _ error) {
 	preview, err := p.preview(ctx, api)
-	if errors.Is(err, errNoPreview) {
+	if errors.Is(err, errPreviewTooLarge) {
 		p.warnf("after applying, check with: fleet status", "--strict cannot check whether all work can run: %v", err)
 		return nil, nil
 	}
@@ -47,22 +45,10 @@ func (p *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []f
 	return append(mistakes, p.brokenRollbacks(preview.InUse)...), nil
 }
 
-var (
-	errNoPreview       = errors.New("the voters cannot preview the change")
-	errPreviewTooLarge = fmt.Errorf("%w, because it is too large", errNoPreview)
-)
+var errPreviewTooLarge = errors.New("the voters cannot preview the change, because it is too large")
 
-// preview asks a voter about the state after the plan. The error wraps errNoPreview if the voters
-// are too old or the plan too large for that.
+// preview asks a voter about the state after the plan. It can fail with errPreviewTooLarge.
 func (p *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewChangesResult, error) {
-	level, err := featureLevel(ctx, api)
-	if err != nil {
-		return nil, err
-	}
-	if level < entry.Level7 {
-		return nil, fmt.Errorf("%w before they all run 0.5.0", errNoPreview)
-	}
-
 	result := new(fleet.PreviewChangesResult)
 	askVoter := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 		if proposedBytes(changes) > fleet.MaxChangeRequest {
@@ -73,7 +59,7 @@ func (p *Plan) preview(ctx context.Context, api *client.Client) (*fleet.PreviewC
 
 	// Review makes a dry run of the plan, which collects its changes instead of sending them. It then
 	// calls askVoter once, with all of them.
-	_, err = api.Review(client.WithReviewer(ctx, askVoter), p.Rehearsal(api))
+	_, err := api.Review(client.WithReviewer(ctx, askVoter), p.Rehearsal(api))
 	if fleet.KindOf(err) == fleet.TooLarge { // proposedBytes counts only part of the request
 		return nil, errPreviewTooLarge
 	}

@@ -16,30 +16,16 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/folder"
-	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // ErrOutdated is wrapped by the error of Commit if the fleet has changed since Compare.
 var ErrOutdated = errors.New("the fleet changed during the apply")
 
-// Commit makes all changes at once, and records the new versions in them. If the voters cannot do
-// that, it calls warn and then Apply; AtomicityMistakes predicts that. Call DeferRemovals first.
+// Commit makes all changes at once, and records the new versions in them. If the plan is too large
+// for that, it calls warn and then Apply; AtomicityMistakes predicts that. Call DeferRemovals first.
 func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet.Warning)) error {
 	if len(p.Changes) == 0 {
 		return nil
-	}
-
-	level, err := featureLevel(ctx, api)
-	if err != nil {
-		return err
-	}
-	if level < entry.Level7 {
-		warn(oldVoters.warnings(storedInSteps))
-		return p.Apply(ctx, api)
-	}
-	if p.relabelsTooEarly(level) {
-		warn(labelsFirst.warnings(earlierVersionsRun))
 	}
 
 	groups, err := p.changeGroups(ctx, api)
@@ -48,7 +34,7 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	}
 	err = api.ApplyChange(ctx, groups, p.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
-		warn(tooLarge.warnings(storedInSteps))
+		warn(tooLargeWarnings("definitions are stored in several steps, and hosts can run a mix of old and new ones"))
 		return p.Apply(ctx, api)
 	}
 	if err != nil && p.causedByRival(ctx, api, err) {
@@ -57,58 +43,18 @@ func (p *Plan) Commit(ctx context.Context, api *client.Client, warn func([]fleet
 	return err
 }
 
-func featureLevel(ctx context.Context, api *client.Client) (uint32, error) {
-	var who fleet.GetCallerIdentityResult
-	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
-		return 0, err
-	}
-	return who.FeatureLevel, nil
-}
-
-// relabelsTooEarly reports whether hosts could run an earlier version with labels that it was not written for.
-func (p *Plan) relabelsTooEarly(level uint32) bool {
-	dropsLabel := func(c Change) bool { return c.Type == folder.Labels && c.Labels.dropsValue() }
-	replacesWork := func(c Change) bool {
-		return c.Change == Update && (c.Type == fleet.AssociationType || c.Type == entry.DocumentType)
-	}
-	return level < entry.Level8 && slices.ContainsFunc(p.Changes, dropsLabel) && slices.ContainsFunc(p.Changes, replacesWork)
-}
-
-// A transactionLimit is a reason why a plan cannot be stored in one transaction.
-type transactionLimit struct{ cause, remedy string }
-
-var (
-	oldVoters   = transactionLimit{"a voter runs a release before 0.5.0", "upgrade the voters: fleet upgrade --help"}
-	labelsFirst = transactionLimit{"a voter runs a release before 0.6.0", "upgrade the voters, or remove the earlier labels in a later commit"}
-	tooLarge    = transactionLimit{"the change is too large for one transaction", "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit"}
-)
-
-// The effects of a transactionLimit.
-const (
-	storedInSteps      = "definitions are stored in several steps, and hosts can run a mix of old and new ones"
-	earlierVersionsRun = "hosts run the earlier versions of associations with the new labels until the rollouts pass"
-	notAtomic          = "the folder cannot be stored all at once"
-)
-
-func (l transactionLimit) warnings(effect string) []fleet.Warning {
-	return []fleet.Warning{{Message: l.cause + ", so " + effect, Remedy: l.remedy}}
+// tooLargeWarnings explains an effect of a plan that does not fit in one transaction.
+func tooLargeWarnings(effect string) []fleet.Warning {
+	return []fleet.Warning{{
+		Message: "the change is too large for one transaction, so " + effect,
+		Remedy:  "change at most 4 MiB, 100 roles and the labels of 200 hosts in one commit",
+	}}
 }
 
 // AtomicityMistakes returns why the plan would take effect in several steps, if it would.
 func (p *Plan) AtomicityMistakes(ctx context.Context, api *client.Client) ([]fleet.Warning, error) {
 	if len(p.Changes) <= 1 {
 		return nil, nil // a single change is one step anyway
-	}
-
-	level, err := featureLevel(ctx, api)
-	if err != nil {
-		return nil, err
-	}
-	if level < entry.Level7 {
-		return oldVoters.warnings(notAtomic), nil
-	}
-	if p.relabelsTooEarly(level) {
-		return labelsFirst.warnings(earlierVersionsRun), nil
 	}
 
 	trial := Plan{Changes: slices.Clone(p.Changes)} // changeGroups records the new versions
@@ -118,7 +64,7 @@ func (p *Plan) AtomicityMistakes(ctx context.Context, api *client.Client) ([]fle
 	}
 	err = api.CheckChange(ctx, groups, p.basis)
 	if errors.Is(err, client.ErrChangeTooLarge) {
-		return tooLarge.warnings(notAtomic), nil
+		return tooLargeWarnings("the folder cannot be stored all at once"), nil
 	}
 	return nil, err
 }

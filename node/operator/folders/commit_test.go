@@ -15,7 +15,6 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
-	"fleet/raftfsm/entry"
 )
 
 func valueItem(name, value string) *folder.Item {
@@ -105,37 +104,5 @@ func TestCommit(t *testing.T) {
 	testcheck.NoError(t, c.commit(c.plan(roles...)))
 	if left := len(c.plan(roles...).Changes); left > 0 || len(c.warnings) != 1 {
 		t.Errorf("too large a change left %d differences, with the warnings %v", left, c.warnings)
-	}
-}
-
-func TestRelabelingBesideOlderVoters(t *testing.T) {
-	host := fleet.NodeView{Labels: map[string]string{"role": "app"}}
-	labels := func(l LabelChange) Change {
-		l.host = host
-		return Change{Change: Update, Type: folder.Labels, Labels: &l}
-	}
-	renamed := labels(LabelChange{Set: map[string]string{"role": "web"}})
-	added := labels(LabelChange{Set: map[string]string{"rack": "1"}})
-	removed := labels(LabelChange{Remove: []string{"role"}})
-	edited := Change{Change: Update, Type: fleet.AssociationType}
-	created := Change{Change: Create, Type: fleet.AssociationType}
-
-	tests := []struct {
-		name    string
-		level   uint32
-		changes []Change
-		warns   bool
-	}{
-		{"renamed label", entry.Level7, []Change{renamed, edited}, true},
-		{"removed label", entry.Level7, []Change{removed, edited}, true},
-		{"added label", entry.Level7, []Change{added, edited}, false},
-		{"no earlier version", entry.Level7, []Change{renamed, created}, false},
-		{"upgraded voters", entry.Level8, []Change{renamed, edited}, false},
-	}
-	for _, test := range tests {
-		plan := Plan{Changes: test.changes}
-		if got := plan.relabelsTooEarly(test.level); got != test.warns {
-			t.Errorf("%s: warns is %t, want %t", test.name, got, test.warns)
-		}
 	}
 }

@@ -79,7 +79,7 @@ func (p *Plan) brokenRollbacks(inUse []fleet.DefinitionInUse) (mistakes []fleet.
 // removalsInUse returns the definitions that the plan removes although hosts may need them.
 func (p *Plan) removalsInUse(ctx context.Context, api *client.Client) ([]fleet.DefinitionInUse, error) {
 	preview, err := p.preview(ctx, api)
-	if errors.Is(err, errNoPreview) {
+	if errors.Is(err, errPreviewTooLarge) {
 		return p.presumedInUse(ctx, api)
 	}
 	if err != nil {

@@ -100,9 +100,6 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 func (e *Edit) exportType(ctx context.Context, api *client.Client, typ string, inFleet map[string]bool) error {
 	const withContents = true
 	have, err := loadStored(ctx, api, typ, withContents)
-	if isUnsupportedType(typ, err) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}

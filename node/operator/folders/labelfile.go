@@ -68,8 +68,8 @@ func resolveLabeledHosts(labels folder.HostLabels, visible []fleet.NodeView) (ma
 	return hosts, nil
 }
 
-// exportLabels updates the folder's file of labels. It never creates one, because earlier releases
-// could not read the folder, and applying it would need more permissions than before.
+// exportLabels updates the folder's file of labels. It never creates one, because applying the
+// folder would then need more permissions than before.
 func (e *Edit) exportLabels(ctx context.Context, api *client.Client, prune Scope) error {
 	file, err := loadLabelFile(ctx, api, e.Folder.Items)
 	if err != nil {

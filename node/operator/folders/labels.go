@@ -44,16 +44,6 @@ func (l *LabelChange) String() string {
 	return strings.Join(labels, ", ")
 }
 
-// dropsValue reports whether the host loses a label, or the value that it had.
-func (l *LabelChange) dropsValue() bool {
-	for key := range l.Set {
-		if _, had := l.host.Labels[key]; had {
-			return true
-		}
-	}
-	return len(l.Remove) > 0
-}
-
 func (l *LabelChange) request() client.LabelRequest {
 	const kind = ssm.ResourceManagedInstance
 	id := string(l.InstanceId)

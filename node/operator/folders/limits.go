@@ -25,8 +25,7 @@ func (p *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
 	return nil // other failures, such as a missing permission, are left for Apply to report
 }
 
-// checkCounts fails if the plan would exceed the maximum number of definitions of a type. The client
-// checks this itself, because older voters cannot preview changes.
+// checkCounts fails if the plan would exceed the maximum number of definitions of a type.
 func (p *Plan) checkCounts() error {
 	added := map[string]int{}
 	for _, change := range p.Changes {

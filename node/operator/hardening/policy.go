@@ -4,7 +4,6 @@ package hardening
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -41,21 +40,11 @@ type Policy struct {
 	Exceptions []Exception `json:"Exceptions"`
 }
 
-var errOldVoters = fleet.Errorf(fleet.Conflict, "hardening groups and exceptions require release 0.6.0 on all voters").
-	WithHint("upgrade them: fleet upgrade --help")
-
-func explainOldVoters(err error) error {
-	if errors.Is(err, definitions.ErrOldVoters) {
-		return errOldVoters
-	}
-	return err
-}
-
 // Groups lists the groups. It fails if one is unreadable, because the hosts of that group would go unnoticed.
 func Groups(ctx context.Context, api *client.Client) ([]Group, error) {
 	stored, err := definitions.All(ctx, api, fleet.HardeningGroupType)
 	if err != nil {
-		return nil, explainOldVoters(err)
+		return nil, err
 	}
 
 	all := []Group{}
@@ -74,7 +63,7 @@ func Groups(ctx context.Context, api *client.Client) ([]Group, error) {
 func Exceptions(ctx context.Context, api *client.Client) ([]Exception, error) {
 	stored, err := definitions.AllReadable(ctx, api, fleet.HardeningExceptionType)
 	if err != nil {
-		return nil, explainOldVoters(err)
+		return nil, err
 	}
 
 	all := []Exception{}
@@ -93,9 +82,7 @@ func Exceptions(ctx context.Context, api *client.Client) ([]Exception, error) {
 // ReadPolicy returns the policy. For a past day, it has only what is unchanged since the end of that day.
 func ReadPolicy(ctx context.Context, api *client.Client, day string) (*Policy, error) {
 	groups, err := Groups(ctx, api)
-	if errors.Is(err, errOldVoters) {
-		return &Policy{Groups: []Group{}, Exceptions: []Exception{}}, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	exceptions, err := Exceptions(ctx, api)

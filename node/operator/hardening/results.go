@@ -17,7 +17,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/spec/nodeset"
@@ -136,17 +135,8 @@ func summaryOf(row patchspec.Row) Summary {
 	return s
 }
 
-// checkVoters returns definitions.ErrOldVoters if the voters do not support hardening scans.
-func checkVoters(ctx context.Context, api *client.Client) error {
-	_, err := definitions.All(ctx, api, fleet.HardeningContentType)
-	return err
-}
-
 // Assess returns the scans of the selected hosts, judged by the policy.
 func Assess(ctx context.Context, api *client.Client, sel Selection) (*Assessment, error) {
-	if err := checkVoters(ctx, api); err != nil {
-		return nil, err
-	}
 	policy, err := ReadPolicy(ctx, api, sel.Day)
 	if err != nil {
 		return nil, err

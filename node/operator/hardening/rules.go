@@ -71,23 +71,20 @@ func (p *Policy) ruleResults(ctx context.Context, api *client.Client, sel Select
 		last.Findings = append(last.Findings, p.findingsOf(last, row, hosts)...)
 	}
 
-	page, err := query.EachRow(ctx, api, ruleSQL(sel.Profile, all, "Detail"), sel.Day, addRow, sel.Hosts...)
-	if query.Rejected(err) { // voters before 0.6.0 lack that column
-		page, err = query.EachRow(ctx, api, ruleSQL(sel.Profile, all, "NULL"), sel.Day, addRow, sel.Hosts...)
-	}
+	page, err := query.EachRow(ctx, api, ruleSQL(sel.Profile, all), sel.Day, addRow, sel.Hosts...)
 	slices.SortStableFunc(results, worstFirst)
 	return results, page, err
 }
 
 func (r *RuleResult) key() [3]string { return [3]string{r.Profile, r.Rule, r.Result} }
 
-// ruleSQL returns a query with a row for each rule, result and value of the expression detail.
-func ruleSQL(profile string, all bool, detail string) string {
+// ruleSQL returns a query with a row for each rule, result and detail.
+func ruleSQL(profile string, all bool) string {
 	condition := profileCondition(profile)
 	if !all {
 		condition += " AND Result NOT IN ('pass', 'notapplicable')"
 	}
-	return `SELECT Profile, Rule, Result, ` + detail + ` AS why, Severity, Title, group_concat(node_id, ' ') AS ids
+	return `SELECT Profile, Rule, Result, Detail AS why, Severity, Title, group_concat(node_id, ' ') AS ids
 		FROM scap_result
 		WHERE ` + condition + `
 		GROUP BY 1, 2, 3, 4
@@ -144,9 +141,6 @@ func worstFirst(a, b RuleResult) int {
 // Rules returns a table of the rules that did not pass, or of all rules, with a row for each result.
 func Rules(ctx context.Context, api *client.Client, profile string, all bool, hosts []fleet.NodeID) (*fleet.QueryInventoryResult, error) {
 	sel := Selection{Profile: profile, Hosts: hosts}
-	if err := checkVoters(ctx, api); err != nil {
-		return nil, err
-	}
 	policy, err := ReadPolicy(ctx, api, sel.Day)
 	if err != nil {
 		return nil, err

@@ -129,7 +129,7 @@ func (index *baselineIndex) annotate(h *Host, requested string, fromInventory bo
 		return
 	}
 
-	// To an agent before 0.6.0, a rule for the release's suite matches nothing.
+	// A stored report can be from an agent before 0.6.0, to which a rule for the release's suite matched nothing.
 	scannedWith, _ := fleet.CutSelector(r.Baseline)
 	namesRelease := definition.UnattendedUpgradesBaseline(scannedWith) || index.current[scannedWith].namesRelease
 	if namesRelease && r.ReleaseSuite == "" && r.Pending > 0 {

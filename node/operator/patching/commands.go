@@ -7,7 +7,6 @@ package patching
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -81,10 +80,14 @@ func (o Options) literalParameters(operation string) map[string][]string {
 func (set *Set) prepareParameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := o.literalParameters(operation)
 
-	err := set.checkSnapshot(ctx, api, operation, o)
-	if err != nil {
-		return nil, err
+	// A snapshot that does not exist would leave the hosts' patch state unknown.
+	if o.Snapshot != "" {
+		if err := definitions.CheckSnapshot(ctx, api, o.Snapshot); err != nil {
+			return nil, err
+		}
 	}
+
+	var err error
 	if len(o.Like) > 0 {
 		params["Like"], err = set.buildLikeParameter(ctx, api, o.Like)
 		if err != nil {
@@ -172,14 +175,13 @@ func (set *Set) Scan(ctx context.Context, api *client.Client, o Options, preview
 
 	started(len(online))
 	if len(online) > 0 {
-		if err := set.sendScan(ctx, api, online, params, o); err != nil {
+		if err := set.sendScan(ctx, api, online, params); err != nil {
 			return err
 		}
 	}
 
-	// A scan stores its results in the inventory, and a preview does not. Test the parameter instead
-	// of the argument, because sendScan may have turned a preview into a plain scan.
-	if params["Preview"] == nil {
+	// A scan stores its results in the inventory, and a preview does not.
+	if !preview {
 		set.awaitIndex(ctx, api)
 	}
 	return set.checkBaselines(ctx, api, freshReports)
@@ -202,9 +204,8 @@ func (set *Set) markOfflineHosts(ctx context.Context, api *client.Client) (onlin
 	}), nil
 }
 
-// sendScan scans nodes and waits for their reports. If it has to fall back to a plain scan for
-// older voters, it deletes Preview from params.
-func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string, o Options) error {
+// sendScan scans nodes and waits for their reports.
+func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string) error {
 	scan := patchCommand{params: params, onSent: func(string, []fleet.NodeView) {}, onHostDone: set.Scanned}
 	if scan.onHostDone == nil {
 		scan.onHostDone = func(*Host) {}
@@ -216,18 +217,5 @@ func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.
 		options.DeliverWithin = run.PatchDelivery // a scan must wait for the host's installation to end
 	}
 
-	err := set.sendAndWait(ctx, api, scan, nodes, options)
-	if !errors.Is(err, client.ErrOldVoters) {
-		return err
-	}
-
-	// Dropping Preview helps only if the scan has no other option that old voters lack.
-	needsNewVoters := o.AllowRemove != "" || len(o.Like) > 0 || len(o.Via) > 0 || o.Snapshot != "" || len(o.extra) > 0
-	if needsNewVoters {
-		return err
-	}
-
-	set.Notes = append(set.Notes, "the voters run an older release without previews, so this plan replaces the hosts' status until the next scan")
-	delete(scan.params, "Preview")
 	return set.sendAndWait(ctx, api, scan, nodes, options)
 }

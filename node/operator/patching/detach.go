@@ -71,8 +71,8 @@ func (i *Installation) windowTask(plan rollout.Plan, limits rollout.Options) (fl
 }
 
 // retryPacked starts the task with its host IDs in a compact binary form, outside the window's
-// text. Voters that accept that form also split a command that is too large. If packing does not
-// help, retryPacked returns tooLarge, the error of the first attempt.
+// text. The voters then also split a command that is too large. If packing does not help,
+// retryPacked returns tooLarge, the error of the first attempt.
 func (i *Installation) retryPacked(ctx context.Context, api *client.Client, task fleet.WindowTask, hosts []rollout.Host,
 	tooLarge error) (string, error) {
 	packed, err := entry.PackIDs(operator.Map(hosts, func(h rollout.Host) string { return string(h.ID) }))
@@ -82,7 +82,7 @@ func (i *Installation) retryPacked(ctx context.Context, api *client.Client, task
 
 	task.Targets = nil
 	id, err := i.start(ctx, api, task, len(hosts), packed)
-	if fleet.KindOf(err) == fleet.TooLarge || fleet.PackedUnsupported.In(err) {
+	if fleet.KindOf(err) == fleet.TooLarge {
 		return "", tooLarge
 	}
 	return id, err

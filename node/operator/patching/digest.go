@@ -131,9 +131,6 @@ func readBriefReports(ctx context.Context, api *client.Client) (map[fleet.NodeID
 
 	const today = ""
 	lastPage, err := query.EachRow(ctx, api, digestQuery, today, addRow)
-	if query.Rejected(err) { // older voters lack some columns
-		lastPage, err = query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", today, addRow)
-	}
 	return reports, lastPage, err
 }
 

@@ -124,7 +124,7 @@ Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, 
 	a, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) { h.Changes = append(h.Changes, row) })
 	if query.Rejected(err) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err).
-			WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a SET or --since")
+			WithHint("narrow the request with a SET or --since")
 	}
 	if err != nil {
 		return nil, err

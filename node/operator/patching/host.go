@@ -19,7 +19,7 @@ const (
 	Unknown      = "UNKNOWN"
 )
 
-// LegacyResult is the caveat that is shown with a report from release 0.2.0.
+// LegacyResult is the caveat that is shown with a stored report from release 0.2.0.
 const LegacyResult = "older release (0.2.0) on the host or voter: sources, dependencies, reboots and --only are not verified; upgrade fleet and scan again"
 
 // Host is the patch state of one host.

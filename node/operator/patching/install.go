@@ -85,21 +85,14 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 	progress rollout.Progress[Host]) error {
 	p := i.set
 
-	// Ask only once: all commands of a run must use the same form.
-	supportsPatchRun, err := run.SupportsPatchRun(ctx, api)
-	if err != nil {
-		return err
-	}
-
 	plan = plan.LeaderOrdered()
 	p.RunID = ""
 	driver := phaseDriver{
-		installation:     i,
-		api:              api,
-		plan:             plan,
-		limits:           limits,
-		progress:         progress,
-		supportsPatchRun: supportsPatchRun,
+		installation: i,
+		api:          api,
+		plan:         plan,
+		limits:       limits,
+		progress:     progress,
 	}
 	runErr := plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (failed int, _ error) {
 		// Each command enforces its own error limit, so the plan need not count failures.
@@ -125,8 +118,6 @@ type phaseDriver struct {
 	plan         rollout.Plan
 	limits       rollout.Options
 	progress     rollout.Progress[Host]
-
-	supportsPatchRun bool // the voters know a command's field PatchRun
 }
 
 // install patches the hosts of one phase, and waits for their reports.
@@ -143,16 +134,16 @@ func (d phaseDriver) install(ctx context.Context, phase rollout.Phase, hosts []r
 
 	rounds := &roundReporter{driver: d, phase: phase.Name, unsent: hosts}
 	command := patchCommand{
-		params:           i.params,
-		supportsPatchRun: d.supportsPatchRun,
-		canaries:         canaries && !undo,
-		onSent:           rounds.recordSent,
-		onHostDone:       d.progress.Finished,
+		params:     i.params,
+		inRun:      true,
+		canaries:   canaries && !undo,
+		onSent:     rounds.recordSent,
+		onHostDone: d.progress.Finished,
 	}
 
 	// The first command identifies the run, and lists the hosts that it does not target.
 	if set.RunID == "" {
-		command.others, command.params = i.listOthers(ctx, d.api, d.plan, d.supportsPatchRun)
+		command.others = i.listOthers(ctx, d.api, d.plan)
 	}
 
 	nodes := rollout.Nodes(hosts, set.nodes)

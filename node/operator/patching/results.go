@@ -15,11 +15,8 @@ const (
 )
 
 // Steps returns a host's whole transaction, its reboots, and the missing patches that it
-// leaves out. mayReboot is whether the installation is allowed to reboot the host.
-func Steps(r *patchspec.Report, mayReboot bool) []patchspec.Step {
-	if r.Legacy() && mayReboot {
-		return []patchspec.Step{{Action: Reboot, Reason: "possible: this older release does not plan reboots"}}
-	}
+// leaves out.
+func Steps(r *patchspec.Report) []patchspec.Step {
 	if r.Plan == nil {
 		return nil
 	}

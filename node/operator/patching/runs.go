@@ -7,7 +7,6 @@ package patching
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"sync"
@@ -36,8 +35,6 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 
 	runs, err := api.PatchRuns(ctx, req, limit)
 	switch {
-	case fleet.KindOf(err) == fleet.NotFound: // older voters lack this operation
-		return nil, entry.ErrNeedsLevel6
 	case err != nil:
 		return runs, err
 	case req.Since != 0:
@@ -91,34 +88,25 @@ func (set *Set) reportNewDelays(ctx context.Context, api *client.Client, command
 	}
 }
 
-// listOthers returns the hosts that a rollout's first command does not target, and that command's
-// parameters. The command lists those hosts so that, if the rollout stops early, the voters know
-// which ones it did not reach.
+// listOthers returns the hosts that a rollout's first command does not target. The command lists
+// them so that, if the rollout stops early, the voters know which ones it did not reach.
 //
-// If the voters support the command's field PatchRun, the caller puts the list there. For older
-// voters, it is added to the parameters. The list is dropped if it is too long, or if the caller's
-// roles would deny the command with it.
-func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan,
-	supportsPatchRun bool) (patchwire.Others, map[string][]string) {
+// The list is dropped if it is too long, or if the caller's roles would deny the command with it.
+func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan) patchwire.Others {
 	others := patchwire.Others{Offline: hostIDs(plan.Away)}
 	for _, phase := range plan.Phases[1:] {
 		others.Later = append(others.Later, hostIDs(phase.Hosts)...)
 	}
 	count := len(others.Later) + len(others.Offline)
 	if count == 0 {
-		return others, i.params
+		return others
 	}
 
-	params := maps.Clone(i.params)
-	if !supportsPatchRun {
-		others.AddTo(params)
-	}
-
-	if count > entry.MaxPatchRunHosts || !i.set.permittedOnAll(ctx, api, params) {
+	if count > entry.MaxPatchRunHosts || !i.set.permittedOnAll(ctx, api, i.params) {
 		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
-		return patchwire.Others{}, i.params
+		return patchwire.Others{}
 	}
-	return others, params
+	return others
 }
 
 // permittedOnAll reports whether the caller's roles allow these parameters on every host of set.
@@ -176,7 +164,7 @@ func (set *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnin
 func (set *Set) reportActiveInstalls(ctx context.Context, api *client.Client) (waits bool) {
 	// Since selects the runs that had not ended by that time, so these are the active ones.
 	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(set.Now.UnixNano())}
-	runs, _ := api.PatchRuns(ctx, req, allRuns) //nolint:errcheck // older voters lack this operation
+	runs, _ := api.PatchRuns(ctx, req, allRuns) //nolint:errcheck // the scan works without this, but may time out
 	for _, run := range runs {
 		for _, h := range run.Hosts {
 			if h.Outcome == fleet.PatchRunning && set.Hosts[h.InstanceId] != nil {

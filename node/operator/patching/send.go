@@ -4,7 +4,7 @@ package patching
 // host prints.
 //
 // The commands of one installation form a "patch run", whose ID is that of the first command. Each
-// states its place in the run in its field PatchRun or, for older voters, only in its comment.
+// states its place in the run in its field PatchRun.
 
 import (
 	"cmp"
@@ -30,9 +30,9 @@ type patchCommand struct {
 	params map[string][]string // of the patch document
 
 	// These describe the command's place in a patch run. They are zero for a scan.
-	supportsPatchRun bool // the voters know a command's field PatchRun
-	canaries         bool
-	others           patchwire.Others // hosts of the run that its first command does not target
+	inRun    bool
+	canaries bool
+	others   patchwire.Others // hosts of the run that its first command does not target
 
 	onSent     func(id string, to []fleet.NodeView) // called when the voters have accepted a command
 	onHostDone func(*Host)
@@ -42,9 +42,9 @@ type patchCommand struct {
 func (c patchCommand) withPosition(o run.Options, runID string) run.Options {
 	position := patchwire.Position{Run: fleet.CommandID(runID), Canaries: c.canaries}
 
-	// The comment has the position even if the field PatchRun does too, because "patch history" prints it.
+	// The comment has the position too, because "patch history" prints it.
 	o.Comment = position.Comment(o.Comment)
-	if c.supportsPatchRun {
+	if c.inRun {
 		o.PatchRun = position.Field(c.others)
 	}
 	return o
@@ -110,14 +110,8 @@ func (h *Host) recordResult(commandID string, result *fleet.InvocationEvent, rep
 	h.CommandId = commandID
 	h.Status, h.Reason = result.StatusDetails, result.Reason
 	h.ReasonCodes, h.PatchRemark = result.ReasonCodes, result.PatchRemark
-	if report == nil {
-		return
-	}
-	h.Report = report
-
-	// An old agent reports success where a current one would report a failure.
-	if report.Legacy() && report.Doubt() != "" && h.Status == "Success" {
-		h.Status, h.Reason = "Failed", report.Doubt()
+	if report != nil {
+		h.Report = report
 	}
 }
 

@@ -128,7 +128,7 @@ func loadPresentState(ctx context.Context, api *client.Client, set *patching.Set
 
 // addExposure adds the known vulnerabilities of hosts, if the fleet has advisory data.
 func (r *Report) addExposure(ctx context.Context, api *client.Client, hosts []fleet.NodeID) error {
-	sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType) //nolint:errcheck // older voters have none
+	sets, _ := definitions.All(ctx, api, fleet.AdvisoriesType) //nolint:errcheck // the report omits what the caller cannot read
 	if len(sets) == 0 || len(hosts) == 0 {
 		return nil
 	}

@@ -77,7 +77,7 @@ func changingSteps(d *document.Document, parameters map[string][]string) []docum
 func warnings(hosts []fleet.NodeView, steps []document.Step) []string {
 	windows := platformWarnings(hosts, steps, document.PlatformWindows, "Windows")
 	macOS := platformWarnings(hosts, steps, document.PlatformMacOS, "macOS")
-	return slices.Concat(windows, oldWindowsWarnings(hosts, steps), macOS)
+	return slices.Concat(windows, macOS)
 }
 
 func platformWarnings(hosts []fleet.NodeView, steps []document.Step, platform, displayName string) (all []string) {

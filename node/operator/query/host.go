@@ -73,8 +73,7 @@ func (h *Host) addPart(table inventoryspec.Type, result *fleet.QueryInventoryRes
 		part.Rows = append(part.Rows, reportedValues(result.Columns, row))
 	}
 
-	// The result lists the hosts whose data is not current. Older voters include other hosts there.
-	unknown := slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return u.InstanceId != h.id })
+	unknown := result.Unknown // has the host if its data is not current
 	if len(unknown) > 0 {
 		part.Unknown = UnknownCause(unknown[0])
 	}

@@ -18,19 +18,9 @@ import (
 )
 
 // Ask runs one query. The result is not nil, even with an error.
-//
-// Older voters reject the fields Only and RowsOnly, so Ask repeats a rejected query without them.
-// Do not rely on Only to filter the rows: the SQL itself must select the same hosts.
 func Ask(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest) (*fleet.QueryInventoryResult, error) {
 	var result fleet.QueryInventoryResult
 	err := ops.QueryInventory.Call(ctx, api, req, &result)
-
-	usesNewFields := len(req.Only) > 0 || req.RowsOnly
-	if usesNewFields && Rejected(err) {
-		req.Only = nil
-		req.RowsOnly = false
-		return Ask(ctx, api, req)
-	}
 	return &result, err
 }
 
@@ -45,7 +35,7 @@ func WriteCSV(w io.Writer, a *fleet.QueryInventoryResult) error {
 }
 
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
-// at is a past day, or empty for now. only is as for Ask.
+// at is a past day, or empty for now. only restricts every table to those hosts.
 func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patchspec.Row),
 	only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
 	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, withNilError(take))

@@ -195,9 +195,7 @@ type Activity struct {
 // RecordOutput updates a host's Activity from a piece of live output.
 func (a *Answers) RecordOutput(p *fleet.OutputPiece) {
 	id := p.Next.InstanceId
-	_, finished := a.Final[id]
-	lacksLiveOutput := p.Older // an older release sends all output at the end
-	if finished || lacksLiveOutput {
+	if _, finished := a.Final[id]; finished {
 		return
 	}
 

@@ -4,15 +4,11 @@ package run
 // parameters and patch baselines. This file inspects a command whose document is bound.
 
 import (
-	"context"
 	"maps"
 	"slices"
 
-	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/fleet"
 	"fleet/node/operator/platforms"
-	"fleet/node/operator/targets"
 	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
@@ -85,37 +81,4 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 		delete(own, "FirstSeen")
 	}
 	return own
-}
-
-// refuseUnsafeCheck fails if a dry run could change a host. The parameter Check asks for a dry run
-// of the whole document, but releases before 0.4.0 ignore it in steps that lack the input "check".
-func (c *Command) refuseUnsafeCheck(ctx context.Context, api *client.Client) error {
-	if c.parsed == nil || !document.AsksForCheck(c.request.Parameters) {
-		return nil
-	}
-	unsafeSteps := document.Inspect(c.parsed, c.request.Parameters).Implied
-	if len(unsafeSteps) == 0 {
-		return nil
-	}
-	reason := unsafeSteps[0].Text
-
-	// c.Nodes lacks the agents' versions, so list the hosts again.
-	nodes, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
-	if err != nil {
-		return err
-	}
-	for _, n := range nodes {
-		if n.AgentVersion == "" && c.selectsHost(n.InstanceId) {
-			return fleet.Errorf(fleet.Conflict, "the version of %s is unknown, and %s", n.Name, reason).
-				WithHint("or leave it out with --exclude")
-		}
-		if targets.Before040(n) && c.selectsHost(n.InstanceId) {
-			return fleet.Errorf(fleet.Conflict, "this check would change %s: %s", n.Name, reason)
-		}
-	}
-	return nil
-}
-
-func (c *Command) selectsHost(id fleet.NodeID) bool {
-	return slices.ContainsFunc(c.Nodes, func(n fleet.NodeView) bool { return n.InstanceId == id })
 }

@@ -15,7 +15,7 @@ func TestShortenKeepsGroupsApart(t *testing.T) {
 		Shorten(i, 4)
 		a.Add(fleet.WatchEvent{Invocation: i})
 	}
-	groups := a.Groups(nil, true)
+	groups := a.Groups(nil)
 	if len(groups) != 2 || strings.Join(groups[0].Hosts, ",") != "a,c" || Text(groups[0].Example.Stdout) != "same" {
 		t.Errorf("got %+v", groups)
 	}

@@ -12,8 +12,8 @@ import (
 	"fleet/node/operator/targets"
 )
 
-// Able returns the hosts that can use a feature now: those that are online, and run Linux and release
-// 0.4.0 or later. others explains why the rest cannot. feature is a plural, such as "snapshots".
+// Able returns the hosts that can use a feature now: those that are online and run Linux.
+// others explains why the rest cannot. feature is a plural, such as "snapshots".
 //
 // If the offline hosts cannot be looked up, Able returns that error, and counts all hosts as online.
 func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, feature string) (able []fleet.NodeView, others []string, _ error) {
@@ -27,8 +27,6 @@ func Able(ctx context.Context, api *client.Client, hosts []fleet.NodeView, featu
 		switch {
 		case n.Platform != "": // it is empty for Linux
 			why = feature + " are not supported on " + n.Platform
-		case targets.Before040(n):
-			why = "the agent needs an upgrade"
 		case isOffline:
 			why = "the host is offline"
 		default:

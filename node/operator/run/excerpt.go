@@ -107,8 +107,7 @@ func fetchGroupsSoFar(ctx context.Context, api *client.Client, id fleet.CommandI
 		return nil, nil, err
 	}
 
-	const exact = true // callers read one host's output for the whole group, so equal beginnings are not enough
-	return a, a.Groups(nil, exact), nil
+	return a, a.Groups(nil), nil
 }
 
 // WriteResults writes the output of the hosts that have finished, once for each distinct result.

@@ -21,9 +21,9 @@ type Group struct {
 	Hosts   []string
 }
 
-// Groups groups the final answers except those in skip, the largest group first. Unless
-// exact is set, truncated outputs without a digest are equal if their beginnings are.
-func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
+// Groups groups the final answers except those in skip, the largest group first. Truncated outputs
+// are compared by their digests.
+func (a *Answers) Groups(skip map[fleet.NodeID]bool) []Group {
 	labels := a.Labels()
 	byAnswer := map[string]Group{}
 	for id, answer := range a.Final {
@@ -32,11 +32,6 @@ func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 		}
 
 		key := answerKey(answer)
-		if exact && (lacksDigest(answer.Stdout) || lacksDigest(answer.Stderr)) {
-			// Older voters send no digest, so this output cannot be compared. Give the host its own group.
-			key = string(id)
-		}
-
 		group := byAnswer[key]
 		group.Example = answer
 		group.Hosts = append(group.Hosts, labels[id])
@@ -47,11 +42,6 @@ func (a *Answers) Groups(skip map[fleet.NodeID]bool, exact bool) []Group {
 		slices.SortFunc(g.Hosts, nodeset.Compare)
 	}
 	return slices.SortedFunc(maps.Values(byAnswer), largestFirst)
-}
-
-// lacksDigest reports whether a stream is truncated and has no digest of its full text.
-func lacksDigest(o fleet.OutputText) bool {
-	return o.Truncated && o.Digest == ""
 }
 
 func largestFirst(x, y Group) int {

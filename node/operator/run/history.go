@@ -90,11 +90,7 @@ func (l Listing) Read(ctx context.Context, api *client.Client) (all *ssm.ListCom
 		req.InstanceId = string(n.InstanceId)
 	}
 
-	all, hidden, err = l.fetchPages(ctx, api, req)
-	if UseOperatorFilter(&req, err) {
-		return l.fetchPages(ctx, api, req)
-	}
-	return all, hidden, err
+	return l.fetchPages(ctx, api, req)
 }
 
 var internalDocuments = []string{entry.SessionDocument, document.StoreFiles, document.KeepFiles, document.DescribePackages}

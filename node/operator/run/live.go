@@ -29,9 +29,8 @@ type Live struct {
 }
 
 type liveHost struct {
-	name     string
-	next     fleet.OutputPlace // where a restarted watch resumes
-	oldAgent bool              // the host's release has no live output
+	name string
+	next fleet.OutputPlace // where a restarted watch resumes
 
 	stdout, stderr liveStream
 }
@@ -145,7 +144,6 @@ func (l *Live) add(p *fleet.OutputPiece) {
 	}
 
 	h.next = p.Next
-	h.oldAgent = p.Older
 	h.stdout.add(p.Stdout, l.Keep)
 	h.stderr.add(p.Stderr, l.Keep)
 }
@@ -166,9 +164,6 @@ func (l *Live) Groups(a *Answers) ([]Group, error) {
 		h := l.hosts[id]
 		example.Stdout = h.stdout.text()
 		example.Stderr = h.stderr.text()
-		if h.oldAgent {
-			example.OutputError = "the agent is too old to report output before the command ends"
-		}
 
 		key := string(h.stdout.sum.Sum(nil)) + string(h.stderr.sum.Sum(nil)) + example.OutputError
 		byOutput[key] = Group{Example: example, Hosts: append(byOutput[key].Hosts, h.name)}

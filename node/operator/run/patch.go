@@ -37,9 +37,7 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 	}
 
 	commandbuild.PatchOrder(req, len(c.Nodes))
-	if err := c.bindOwnRun(ctx, api); err != nil {
-		return nil, err
-	}
+	c.bindOwnRun()
 
 	if !delaysApproval(req.Parameters) {
 		return nil, nil

@@ -55,10 +55,10 @@ type Options struct {
 	// Destinations is notification.Destinations in JSON.
 	Destinations string
 
-	// PatchRun is the place of a patch installation in its run. See SupportsPatchRun.
+	// PatchRun is the place of a patch installation in its run.
 	PatchRun *ssm.PatchRunPart
 
-	// OnOffline lets the voters give up on hosts that go offline. Voters before 0.6.0 wait for them anyway.
+	// OnOffline lets the voters give up on hosts that go offline.
 	OnOffline fleet.OnOffline
 }
 
@@ -87,7 +87,7 @@ func newCommand(parameters map[string][]string, o Options) *Command {
 		OnOffline:      string(o.OnOffline),
 	}
 
-	// Older releases support only TimeoutSeconds, so use DeliverSeconds only for values below its minimum.
+	// TimeoutSeconds is SSM's field. DeliverSeconds is for values below its minimum.
 	seconds := int(cmp.Or(o.DeliverWithin, DefaultDelivery) / time.Second)
 	if seconds < entry.MinTimeoutSeconds {
 		req.DeliverSeconds = seconds
@@ -173,10 +173,6 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 	}
 
 	c.Nodes = hosts.Nodes
-	if err := c.refuseUnsafeCheck(ctx, api); err != nil {
-		return notes, err
-	}
-
 	if document.Patches(req.DocumentName) {
 		more, err := c.bindPatches(ctx, api)
 		notes = append(notes, more...)
@@ -222,19 +218,8 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 
 // Send signs and sends a bound command. It runs whether or not anyone waits for it.
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
-	req := c.request
-	if req.OnOffline != "" {
-		supported, err := hasFeatureLevel(ctx, api, entry.Level8)
-		if err != nil {
-			return ssm.Command{}, err
-		}
-		if !supported {
-			req.OnOffline = ""
-		}
-	}
-
 	var sent ssm.SendCommandResult
-	if err := ops.SendCommand.Call(ctx, api, req, &sent); err != nil {
+	if err := ops.SendCommand.Call(ctx, api, c.request, &sent); err != nil {
 		return ssm.Command{}, err
 	}
 	if sent.Command.TargetCount == 0 && !c.asSSM { // the labels changed after they were looked up

@@ -46,25 +46,6 @@ func fetchResultsSoFar(ctx context.Context, api *client.Client, id fleet.Command
 // errSeenEnough stops a watch. Its kind prevents a retry.
 var errSeenEnough = fleet.Errorf(fleet.Invalid, "watch stopped after reading the current state")
 
-// Watch follows a command. If the voter is too old to support live output, Watch invokes the
-// older callback and falls back to the output of finished hosts.
-func Watch(ctx context.Context, api *client.Client, req fleet.WatchCommandRequest, older func(), f func(fleet.WatchEvent) error) error {
-	err := api.Watch(ctx, req, f)
-	if req.Live == nil {
-		return err
-	}
-	fleetErr, ok := errors.AsType[*fleet.Error](err)
-	rejectedLive := ok && fleetErr.Code == "ValidationException"
-	if !rejectedLive {
-		return err
-	}
-
-	older()
-	req.Live = nil
-	req.Output = true
-	return api.Watch(ctx, req, f)
-}
-
 // ReachBy returns the time until which a host can still accept a command. c.GivenUp is later than
 // that, because it allows for clock skew between hosts.
 func ReachBy(c fleet.CommandEvent) time.Time { return time.Unix(0, c.GivenUp.Nanos()).Add(-entry.Skew) }

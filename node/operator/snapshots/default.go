@@ -2,7 +2,6 @@ package snapshots
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"fleet/node/api/client"
@@ -13,15 +12,6 @@ import (
 
 // SetDefault makes a snapshot or label the default of all hosts without snapshot.HostLabel.
 func SetDefault(ctx context.Context, api *client.Client, name string, now time.Time) (changed bool, warnings []string, _ error) {
-	_, err := definitions.All(ctx, api, fleet.SnapshotDefaultType)
-	if errors.Is(err, definitions.ErrOldVoters) {
-		return false, nil, fleet.Errorf(fleet.Conflict, "a default snapshot requires release 0.5.0 on all voters").
-			WithHint("upgrade them, or give the hosts the label %s=%s", snapshot.HostLabel, name)
-	}
-	if err != nil {
-		return false, nil, err
-	}
-
 	all, _, err := WithCopies(ctx, api)
 	if err != nil {
 		return false, nil, err

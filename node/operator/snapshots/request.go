@@ -17,6 +17,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/run"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
@@ -116,7 +117,7 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 }
 
 func (c *Collected) addSigners(ctx context.Context, api *client.Client) error {
-	signers, err := Stored(ctx, api, fleet.BundleSignerType)
+	signers, err := definitions.AllReadable(ctx, api, fleet.BundleSignerType)
 	if err != nil {
 		return err
 	}
@@ -129,7 +130,7 @@ func (c *Collected) addSigners(ctx context.Context, api *client.Client) error {
 }
 
 func (c *Collected) addBaselines(ctx context.Context, api *client.Client) error {
-	baselines, err := Stored(ctx, api, "Baseline")
+	baselines, err := definitions.AllReadable(ctx, api, "Baseline")
 	if err != nil {
 		return err
 	}
@@ -200,12 +201,9 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *expo
 	}
 
 	// The repositories' URLs come from the hosts. With o.KnownOnly, the peer downloads nothing if
-	// some of them are not among its own. A peer before release 0.5.0 ignores that option.
+	// some of them are not among its own.
 	if len(created.Unfamiliar) > 0 {
 		return exportspec.NewUnfamiliarError(created.Unfamiliar)
-	}
-	if !created.OriginsChecked {
-		s.Notes = append(s.Notes, peer.Name+" has read every repository that the hosts named, without comparing them with its own; upgrade it")
 	}
 
 	if err := s.Describe(created.Manifest, created.Size, began, o.Skip, "host "+peer.Name); err != nil {

@@ -48,20 +48,16 @@ func (v *View) Complete() (ids []fleet.NodeID) {
 
 // Stored returns the readable definitions of a type, with their contents; see definitions.Readable.
 func Stored(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
-	all, err := definitions.AllReadable(ctx, api, typ)
-	if errors.Is(err, definitions.ErrOldVoters) {
-		err = definitions.ErrNoSnapshots
-	}
-	return all, err
+	return definitions.AllReadable(ctx, api, typ)
 }
 
 // List returns all snapshots, newest first.
 func List(ctx context.Context, api *client.Client) ([]*View, error) {
-	stored, err := Stored(ctx, api, fleet.SnapshotType)
+	stored, err := definitions.AllReadable(ctx, api, fleet.SnapshotType)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := Stored(ctx, api, fleet.SnapshotLabelType)
+	labels, err := definitions.AllReadable(ctx, api, fleet.SnapshotLabelType)
 	if err != nil {
 		return nil, err
 	}

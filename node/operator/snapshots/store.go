@@ -41,7 +41,7 @@ const Voters = "voters"
 //  4. Upload sends those other files.
 //  5. Finish verifies the copies and commits the definition.
 type Storing struct {
-	// Both of these have Stores and MaxAgeDays. They are embedded in the library's released API.
+	// Both of these have Stores and MaxAgeDays.
 	Options // what the user asked for
 	View    // the snapshot as it will be written
 

@@ -28,10 +28,10 @@ func Coverage(ctx context.Context, api *client.Client, typ, name string) ([]flee
 }
 
 // Remarks returns the coverage warnings to print below a listing of standing work. It omits what
-// the listing already shows. Older voters do not report coverage, so there are no warnings then.
+// the listing already shows.
 func Remarks(ctx context.Context, api *client.Client, typ, name string) (warnings []fleet.Warning) {
 	all, err := Coverage(ctx, api, typ, name)
-	if err != nil && !fleet.UnknownOperation.In(err) {
+	if err != nil {
 		return []fleet.Warning{{Message: "cannot check for hosts that are left out: " + err.Error()}}
 	}
 
@@ -100,26 +100,14 @@ func Rehearse(ctx context.Context, api *client.Client, do func(context.Context) 
 
 // ConsequencesOf is like Rehearse, but returns all consequences, with their types.
 func ConsequencesOf(ctx context.Context, api *client.Client, do func(context.Context) error) (all []fleet.Consequence, _ error) {
-	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) (err error) {
-		all, err = reviewChanges(ctx, api, changes)
+	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		result, err := Preview(ctx, api, changes, withCheck)
+		all = result.Consequences
 		return err
 	}
 
 	_, err := api.Review(client.WithReviewer(ctx, review), do)
 	return all, err
-}
-
-// reviewChanges returns the consequences of changes, and the error with which they would fail.
-func reviewChanges(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) ([]fleet.Consequence, error) {
-	result, rejection := Preview(ctx, api, changes, withCheck)
-	if rejection != nil {
-		// Either the voters reject a change, or they are too old to have a preview. Ask again without
-		// the check: if that fails with NotFound too, the operation itself is missing.
-		if _, err := Preview(ctx, api, changes, withoutCheck); fleet.KindOf(err) == fleet.NotFound {
-			return []fleet.Consequence{{Effect: fleet.EffectWarns, Message: "cannot check what this change stops or narrows: " + err.Error()}}, nil
-		}
-	}
-	return result.Consequences, rejection
 }
 
 // SideEffects returns the consequences that go beyond what the user asked for, as warnings.
@@ -169,9 +157,6 @@ func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.Oper
 	}
 
 	result, err := Preview(ctx, api, changes, withoutCheck)
-	if fleet.UnknownOperation.In(err) {
-		err = nil // older voters have no preview
-	}
 
 	alreadyReported := func(c fleet.Consequence) bool {
 		isDependent := slices.ContainsFunc(dependents, func(d fleet.Dependent) bool { return d.Type == c.Type && d.Name == c.Name })

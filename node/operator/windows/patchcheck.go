@@ -28,8 +28,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	only := operator.SplitCommas(t.Parameters["InstallOverrideList"])
 	snapshot := strings.Join(t.Parameters["Snapshot"], "") // one value, or none
 	usesOtherHosts := t.Like != nil || t.Via != nil
-	checksHealth := t.Parameters["Health"] != nil
-	hasOptions := usesOtherHosts || checksHealth || len(only) > 0 || snapshot != ""
+	hasOptions := usesOtherHosts || len(only) > 0 || snapshot != ""
 	if t.Patch == "" || !hasOptions {
 		return nil
 	}
@@ -53,10 +52,8 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 		switch {
 		case usesOtherHosts && !isLinux:
 			return fleet.Errorf(fleet.Invalid, "%s runs %s, which supports neither --like nor --via", n.Name, n.Platform)
-		case snapshot != "" && (!isLinux || targets.Before040(n)):
-			return fleet.Errorf(fleet.Conflict, "%s cannot use a snapshot: that requires Linux and release 0.4.0", n.Name)
-		case checksHealth && targets.Before040(n):
-			return fleet.Errorf(fleet.Conflict, "%s runs a release without --health", n.Name).WithHint("upgrade it: fleet upgrade --help")
+		case snapshot != "" && !isLinux:
+			return fleet.Errorf(fleet.Conflict, "%s cannot use a snapshot: that requires Linux", n.Name)
 		}
 	}
 

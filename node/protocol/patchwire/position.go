@@ -1,9 +1,8 @@
 package patchwire
 
-// A client that drives a rollout tells the voters how its commands belong together. From feature
-// level 7, it uses the field PatchRun. Below that level, and in release 0.4.0, it encodes the same
-// values in the comment and the parameters. Only this file knows that encoding, and it ignores the
-// text of a command that has the field.
+// A client that drives a rollout tells the voters how its commands belong together, in the field
+// PatchRun. A stored command from before feature level 7 has the same values only in its comment and
+// parameters. Only this file knows that encoding, and it ignores the text of a command that has the field.
 //
 // Apply checks only the field. Package patchrun checks both forms.
 
@@ -14,7 +13,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// These are protocol tokens of release 0.4.0, not messages. Never reword them.
+// These are tokens in stored commands, not messages. Never reword them.
 const (
 	canaryToken = "install missing patches: canaries"
 	runStart    = " (run "
@@ -57,14 +56,6 @@ func PositionOf(c *fleet.Command) Position {
 type Others struct {
 	Later   []fleet.NodeID // they get a later command, unless the rollout stops
 	Offline []fleet.NodeID // they are skipped
-}
-
-// AddTo encodes o in the parameters of the first command.
-func (o Others) AddTo(parameters map[string][]string) {
-	encode := func(token string, hosts []fleet.NodeID) string {
-		return token + " " + strings.Join(idStrings(hosts), " ")
-	}
-	parameters[othersParameter] = []string{encode(laterToken, o.Later), encode(offlineToken, o.Offline)}
 }
 
 // OthersOf decodes the other hosts of a first command. parameter returns the values of a parameter.

@@ -90,8 +90,8 @@ export function Install({ plan, options }: { plan: PatchPlan; options: PatchOpti
           <Command words={[command, !refused && "--detach"]} />
           {refused && (
             <p class="muted">
-              With more than about 2,800 hosts, or voters on an older release, the console cannot install. Run this command in a
-              terminal instead, and keep it open.
+              With more than about 2,800 hosts, the console cannot install. Run this command in a terminal instead, and keep it
+              open.
             </p>
           )}
           {uncertain && (
