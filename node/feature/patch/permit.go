@@ -108,10 +108,6 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 		case err == nil:
 		case fleet.KindOf(err) == fleet.Denied:
 			resp = &rpc.PatchBeginResponse{Stop: err.Error()}
-		case fleet.UnknownMethod.In(err):
-			// The leader runs an older release without this RPC, so proceed. Checking for NotFound would
-			// be too broad: a voter that knows the method but is not serving it returns that too.
-			resp = new(rpc.PatchBeginResponse)
 		default:
 			resp = &rpc.PatchBeginResponse{Wait: "the leader: " + err.Error()}
 		}

@@ -72,21 +72,18 @@ func (p *Part) withdrawnScripts(ctx context.Context, current string) (map[string
 
 // whyWithdrawn returns why the scripts of a command must not run now, or "".
 //
-// A single voter could be compromised, so K of them must permit the scripts. Voters of release 0.4.0
-// lack this check. Each of them counts as permitting, but only if no other voter objects.
+// A single voter could be compromised, so K of them must permit the scripts.
 func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
 	req := &rpc.WithdrawnRequest{Command: fleet.CommandID(command)}
 	voters := p.host.Voters()
 	required := p.host.Trust().K
 
-	var permits, oldVoters int
+	permits := 0
 	var objections []string
 	failure := errors.New("too few voters answered")
 	for _, i := range rand.Perm(len(voters)) {
 		answer, err := rpc.MethodPatchScripts.Call(ctx, p.host.RPC(), rpc.QuorumHost(voters[i]), req)
 		switch {
-		case fleet.UnknownMethod.In(err):
-			oldVoters++
 		case err != nil:
 			failure = err
 		case answer.Reason != "":
@@ -105,9 +102,6 @@ func (p *Part) whyWithdrawn(ctx context.Context, command string) string {
 
 	if len(objections) > 0 {
 		return objections[0]
-	}
-	if permits+oldVoters >= required {
-		return ""
 	}
 	return "cannot check its author's permissions: " + failure.Error()
 }

@@ -29,19 +29,18 @@ func TestVotersDecideOnSavedScripts(t *testing.T) {
 		permits = answer{}
 		refuses = answer{reason: "removed"}
 		down    = answer{err: fleet.Errorf(fleet.Unavailable, "down")}
-		old     = answer{err: fleet.Errorf(fleet.NotFound, `no method "PatchScripts"`)}
+		lacks   = answer{err: fleet.Errorf(fleet.NotFound, `no method "PatchScripts"`).Because(fleet.UnknownMethod)}
 	)
 	for name, c := range map[string]struct {
 		v1, v2 answer
 		runs   bool
 	}{
-		"both permit":             {permits, permits, true},
-		"they disagree":           {permits, refuses, false},
-		"one is down":             {permits, down, false},
-		"both are old":            {old, old, true},
-		"one is old, one refuses": {old, refuses, false},
-		"one is old, one permits": {old, permits, true},
-		"one is old, one is down": {old, down, false},
+		"both permit":               {permits, permits, true},
+		"they disagree":             {permits, refuses, false},
+		"one is down":               {permits, down, false},
+		"both lack the method":      {lacks, lacks, false},
+		"one lacks it, one refuses": {lacks, refuses, false},
+		"one lacks it, one permits": {lacks, permits, false},
 	} {
 		var network rpctest.Net
 		for id, a := range map[fleet.NodeID]answer{"v1": c.v1, "v2": c.v2} {

@@ -124,12 +124,10 @@ func (rec *Reconciler) dueSlotRequests() (requests []rpc.GoBackRequest, anyLeft 
 // requestSlot sends one request, and stores the answer. A slot that is not returned expires.
 func (rec *Reconciler) requestSlot(ctx context.Context, req *rpc.GoBackRequest) {
 	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGoBack, rec.host.RPC(), rec.host.Voters(), turnHedgeTime, req)
-	switch {
-	case req.Done:
+	if req.Done {
 		return
-	case fleet.UnknownMethod.In(err): // a leader before 0.6.0 has no slots
-		resp = new(rpc.GoBackResponse)
-	case err != nil:
+	}
+	if err != nil {
 		resp = &rpc.GoBackResponse{Wait: "the leader does not answer"}
 	}
 

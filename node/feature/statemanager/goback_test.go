@@ -51,6 +51,23 @@ func TestWorkingHostWaitsToGoBack(t *testing.T) {
 	})
 }
 
+// A voter that claims to lack the method must not be able to send all hosts back at once.
+func TestUnknownMethodIsNoSlot(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.with(func() { w.slotError = fleet.Errorf(fleet.NotFound, `no method "GoBack"`).Because(fleet.UnknownMethod) })
+
+		w.runFailedRollout(fleet.Success)
+		time.Sleep(time.Minute)
+
+		w.expectStarted("without a slot")
+
+		w.with(func() { w.slotError = nil })
+		time.Sleep(time.Minute)
+
+		w.expectStarted("with a slot", "1")
+	})
+}
+
 // The host on which the rollout failed does not wait, but tells the leader that it is out of service.
 func TestBrokenHostGoesBackAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {

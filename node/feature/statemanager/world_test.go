@@ -57,6 +57,7 @@ type world struct {
 	leaderSays rpc.DrainBeginResponse
 
 	slotWait     string // the leader's answer to requests for a slot
+	slotError    error  // replaces that answer
 	slotRequests []rpc.GoBackRequest
 }
 
@@ -119,7 +120,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		w.slotRequests = append(w.slotRequests, *req)
-		return &rpc.GoBackResponse{Wait: w.slotWait}, nil
+		return &rpc.GoBackResponse{Wait: w.slotWait}, w.slotError
 	}))
 	rpc.MethodJobs.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.JobsRequest) (*rpc.JobsResponse, error) {
 		w.guard.Lock()
