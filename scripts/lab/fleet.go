@@ -63,8 +63,7 @@ func (h *Host) CollectInventory() {
 	var r Result
 	poll(5*time.Minute, func() bool {
 		r = h.Fleet("inventory", "collect")
-		// Released binaries print "no answer within".
-		return !strings.Contains(r.Stdout, "no response within") && !strings.Contains(r.Stdout, "no answer within")
+		return !strings.Contains(r.Stdout, "no response within")
 	})
 	r.OK()
 }

@@ -30,10 +30,10 @@ func waitUntil(l *lab.Lab, h *lab.Host, condition string) {
 	l.Wait(condition, time.Minute, func() bool { return h.Sh(condition).Code == 0 })
 }
 
-// releasedBinary builds release 0.2.0 and returns its content.
+// releasedBinary builds the last release and returns its content.
 func releasedBinary(t *testing.T) string {
 	t.Helper()
-	b, err := os.ReadFile(upgrade.Binary(t, "0.2.0"))
+	b, err := os.ReadFile(upgrade.Binary(t, upgrade.Last))
 	check(t, err)
 	return string(b)
 }
@@ -94,9 +94,7 @@ func TestCommandScope(t *testing.T) {
 		for _, version := range []string{"old", "new"} {
 			far.Sh("install /root/" + version + " /usr/bin/fleet").OK()
 			restart(t)
-			if got := run("cat /proc/$$/cgroup").OK().Stdout; strings.Contains(got, ".scope/") != (version == "new") {
-				t.Errorf("%s version:\n%s", version, got)
-			}
+			run("cat /proc/$$/cgroup").OK().Has(scoped)
 		}
 	})
 	t.Run("systemd hangs", func(t *testing.T) {

@@ -5,14 +5,12 @@ package lab_test
 import (
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/node/lib/testcheck"
 	"fleet/scripts/lab"
-	"fleet/scripts/upgrade"
 )
 
 // accountsLab is a fleet whose people log in through slapd, and get their own accounts on three web
@@ -37,7 +35,6 @@ func TestPersonalAccounts(t *testing.T) {
 	l.checkRoleLosesGroup()
 	l.checkRevocationWhileOff()
 	l.checkHostLeaves()
-	l.checkOlderHosts(t)
 	l.as("posix", "fleet logout").OK().Has(`kills any tmux and nohup jobs that you left running as posix`)
 }
 
@@ -224,33 +221,6 @@ func (l *accountsLab) checkHostLeaves() {
 	l.hold("bob", l.web[0])
 	l.ctl.Fleet("node", "rm", "web1", "--yes").OK()
 	l.awaitLocked(l.web[0], "bob")
-}
-
-func (l *accountsLab) checkOlderHosts(t *testing.T) {
-	h := l.web[1]
-	downgrade := func(version string) {
-		binary, err := os.ReadFile(upgrade.Binary(t, version))
-		testcheck.NoError(t, err)
-		h.Kill()
-		h.WriteFile("/root/fleet", string(binary))
-		h.Sh(`install /root/fleet "$(command -v fleet)"`).OK()
-		h.StartAgent()
-		h.WaitReady()
-	}
-
-	// The upgrade of 0.5.0 kills jobs, so it names them first, with a command that lists them.
-	downgrade("0.5.0")
-	l.hold("bob", h).Stop()
-	warning := regexp.MustCompile(`on web2, that can affect .*bob[^:]*: (fleet run .*)`)
-	var match []string
-	l.Wait("the warning about bob's jobs", time.Minute, func() bool {
-		match = warning.FindStringSubmatch(l.ctl.Sh(`fleet upgrade --file "$(command -v fleet)" --dry-run`).Stderr)
-		return match != nil
-	})
-	l.ctl.Sh(match[1]).OK().Has(`sleep 901`)
-
-	downgrade("0.4.0")
-	l.as("bob", "fleet exec web2 -- true").Want(255).Has(`upgrade this host`)
 }
 
 // earlyJob simulates an @reboot job. It records maya's groups before any ordinary service starts.

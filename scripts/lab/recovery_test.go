@@ -150,11 +150,10 @@ func TestRecoveryOneFleet(t *testing.T) {
 	verify()
 }
 
-// TestRecoveryPaused restores an earlier association and secret. host6 runs 0.3.0.
+// TestRecoveryPaused restores an earlier association and secret.
 func TestRecoveryPaused(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 7, false)
-	d.downgrade(6)
 	set := func(name, value string) string { // with rate(), a scheduled run could fall into the test
 		return fmt.Sprintf("fleet state put %s --node 'host[4-6]' --schedule 'cron(0 0 1 1 ? 2090)' --yes -- 'echo %s | tee -a /root/%[1]s.log >/etc/%[1]s'", name, value)
 	}
@@ -196,7 +195,7 @@ func TestRecoveryPaused(t *testing.T) {
 	time.Sleep(20 * time.Second)
 	unchanged()
 
-	d.on(4, 0, "fleet backup resume --yes").Has(`motd +host\[4-5\] +goes from version 2 to 1`).Has(`/app/password .* from version 2 to 1`).Has(`unknown changes on host\[?6`)
+	d.on(4, 0, "fleet backup resume --yes").Has(`motd +host\[4-6\] +goes from version 2 to 1`).Has(`/app/password .* from version 2 to 1`)
 	for n := 4; n <= 6; n++ { // app was never rolled back
 		d.until(d.host(n), "export HOME=/none; "+state, "^old\nnew\nold\nold\nnew\nagain\nold\n$")
 	}
@@ -210,11 +209,11 @@ func TestRecoveryPaused(t *testing.T) {
 
 // TestRecoveryEmptyMachine restores a scheduled backup on a machine with nothing but the binary,
 // at another address. All hosts are off, and neither the backup nor the read-only root key knows
-// that the fleet was recovered in between. host5 runs 0.4.0.
+// that the fleet was recovered in between. host5 runs the last release.
 func TestRecoveryEmptyMachine(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 5, false)
-	d.downgradeTo(5, "0.4.0")
+	d.downgradeTo(5, upgrade.Last)
 	const withSafeCopy = " --root-key /media/safe/acme.key --yes"
 	d.host(1).CopyTo(d.host(0), firstDayKey)
 	d.on(0, 0, "mkdir /media/safe && mount -t tmpfs safe /media/safe && install -m 600 "+firstDayKey+" /media/safe/acme.key && mount -o remount,ro /media/safe")
@@ -257,7 +256,8 @@ func TestRecoveryEmptyMachine(t *testing.T) {
 	d.on(0, 0, "fleet ca rotate"+withRoot)
 }
 
-// TestRecoveryRotatedKey rotates twice while host5 is off. host6 runs 0.3.0.
+// TestRecoveryRotatedKey rotates twice while host5 is off. host6 runs 0.3.0, which cannot
+// accept a new root key, but must still accept its upgrade.
 func TestRecoveryRotatedKey(t *testing.T) {
 	t.Parallel()
 	d := newDisaster(t, 6, false)
@@ -267,9 +267,9 @@ func TestRecoveryRotatedKey(t *testing.T) {
 	d.host(5).PowerOff()
 	shell := d.host(4).Start("fleet", "exec", "host4", "--root-key", lab.RootKey, "--", "sh", "-c", "echo opened; sleep 1000")
 	shell.WaitLog("opened\n")
-	load := d.host(2).Start("sh", "-c", "while fleet run 'host[1-4,6]' --yes -- true; do echo passed; done")
+	load := d.host(2).Start("sh", "-c", "while fleet run 'host[1-4]' --yes -- true; do echo passed; done")
 	load.WaitLog("passed")
-	d.on(1, 0, "fleet root-key rotate --new-root-key /media/2.key"+withRoot).Has("too old to accept a new root key: host6;")
+	d.on(1, 0, "fleet root-key rotate --new-root-key /media/2.key"+withRoot)
 	d.on(1, 0, "fleet root-key rotate --root-key /media/2.key --new-root-key /media/3.key --yes")
 	d.lab.Wait("the old key's session to end", time.Minute, func() bool { return !shell.Running() })
 	d.until(d.host(1), "fleet status", "still accept the original one: host6")
@@ -278,9 +278,7 @@ func TestRecoveryRotatedKey(t *testing.T) {
 	}
 	load.Stop()
 
-	// The old release keeps working as an agent and a client, and adopts the new root key once it
-	// is upgraded.
-	d.on(6, 0, "fleet exec host6 --root-key "+lab.RootKey+" -- true && fleet run host6 -- true && fleet backup create /root/b --recipients-file /media/backup.pub")
+	// host6 adopts the new root key once it is upgraded.
 	d.on(1, 1, "fleet quorum renew --root-key /media/3.key").Has("would cut off .*: host6")
 	d.on(1, 0, "fleet upgrade --file /usr/local/bin/fleet --yes")
 	d.until(d.host(1), "fleet quorum renew --root-key /media/3.key && echo renewed", "renewed\n")

@@ -3,13 +3,11 @@
 package lab_test
 
 import (
-	"os"
 	"regexp"
 	"strings"
 	"testing"
 
 	"fleet/scripts/lab"
-	"fleet/scripts/upgrade"
 )
 
 // stateLab is a fleet with the voters host1 to host3 and the web hosts host4 to host6.
@@ -24,7 +22,6 @@ func TestState(t *testing.T) {
 	s.badChange()
 	s.ownPort()
 	s.cutOff()
-	s.oldAgent()
 }
 
 // show runs and logs a command that may follow a whole rollout.
@@ -128,16 +125,4 @@ func (s stateLab) cutOff() {
 	s.lab.Heal()
 	s.await(`^node,n\nhost4,1\nhost5,1\nhost6,1\n$`, "query", "-o", "csv", "SELECT node, corrections AS n FROM association WHERE name = '30-service' ORDER BY 1")
 	s.await(`30-service +\d in sync, \d corrected, 0 failed, 0 unknown`, "state", "ls")
-}
-
-// oldAgent rolls a host back to release 0.2.0, which still runs commands.
-func (s stateLab) oldAgent() {
-	binary, err := os.ReadFile(upgrade.Binary(s.t, "0.2.0"))
-	check(s.t.(*testing.T), err)
-	s.hosts[3].WriteFile("/usr/bin/fleet.old", string(binary))
-	s.hosts[3].Sh("chmod 755 /usr/bin/fleet.old && mv /usr/bin/fleet.old /usr/bin/fleet && systemctl restart fleet").OK()
-	s.await(`host4 .*upgrade`, "state", "show", "30-service")
-	s.desk.Fleet("run", "host4", "--", "true").OK()
-	s.show("state", "run", "30-service")
-	s.show("state", "history", "30-service").Has(`Incomplete +yes +2 succeeded, 1 offline \(host4\)`)
 }
