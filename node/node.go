@@ -59,7 +59,6 @@ import (
 	"fleet/node/peer/splice"
 	"fleet/node/spec/liveness"
 	"fleet/node/transport"
-	"fleet/raftfsm/entry"
 )
 
 // Node is one host. It only builds, starts and stops its services.
@@ -331,8 +330,6 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Personal:   n.accounts,
 		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,
-		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.Level6 },
-		SignCodes:  func() bool { return n.fleetView.LastReply().Level >= entry.Level8 },
 	}
 	return receiver.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }

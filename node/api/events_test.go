@@ -30,7 +30,7 @@ type eventTeams struct {
 func newEventTeams(t *testing.T) *eventTeams {
 	w := &eventTeams{trail: audit.Open(t.TempDir())}
 	w.teams, w.notes = notedTeams(t, func(cfg *Config) { cfg.Trail = w.trail })
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 	return w
 }
 

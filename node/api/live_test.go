@@ -16,7 +16,7 @@ import (
 )
 
 // Output arrives completely and exactly once despite a dropped connection, an unreachable
-// host, a host on an older release, or a result that arrives before the output was fetched.
+// host, or a result that arrives before the output was fetched.
 func TestWatchLive(t *testing.T) {
 	f := newFixture(t)
 	f.fill(4)
@@ -26,11 +26,8 @@ func TestWatchLive(t *testing.T) {
 	}
 	f.stateWriter.set(func(c *fakeStateWriter) {
 		c.output = func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error) {
-			switch host {
-			case nodeID(2):
+			if host == nodeID(2) {
 				return nil, fleet.Errorf(fleet.Unavailable, "no way")
-			case nodeID(3):
-				return nil, fleet.Errorf(fleet.NotFound, "no method ReadOutput")
 			}
 			const written = 100_003 // bytes written so far; ends mid-line
 			n := min(uint64(req.Limit), written-req.From.Stdout)
@@ -45,12 +42,10 @@ func TestWatchLive(t *testing.T) {
 	})
 	id := f.send(1, fleet.InProgress, fleet.InProgress, fleet.InProgress, fleet.Pending)
 	c := f.client()
-	stdout, stderr, older := map[string]string{}, map[string]string{}, ""
+	stdout, stderr := map[string]string{}, map[string]string{}
 	finals, broke := 0, false
 	err := c.Watch(t.Context(), fleet.WatchCommandRequest{CommandId: id, Live: &fleet.LiveOutput{}}, func(e fleet.WatchEvent) error {
 		switch {
-		case e.Output != nil && e.Output.Older:
-			older += e.Output.Name
 		case e.Output != nil:
 			stdout[e.Output.Name] += string(e.Output.Stdout)
 			stderr[e.Output.Name] += string(e.Output.Stderr)
@@ -70,8 +65,8 @@ func TestWatchLive(t *testing.T) {
 		}
 		return nil
 	})
-	if err != nil || finals != 4 || !strings.HasPrefix(older, "web3") {
-		t.Errorf("%v, %d results, older: %q", err, finals, older)
+	if err != nil || finals != 4 {
+		t.Errorf("got %d results and the error %v, want 4 and none", finals, err)
 	}
 	for i := 1; i <= 4; i++ {
 		if name := "web" + string(rune('0'+i)); stdout[name] != long || stderr[name] != "err\n" {

@@ -16,7 +16,7 @@ import (
 
 // addDirectory stores the provider ad, whose console is f's operator.
 func (f *fixture) addDirectory() {
-	f.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1); txn.SetStamp(1) })
+	f.write(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1); txn.SetStamp(1) })
 	f.define(fleet.ProviderType, "ad", fmt.Appendf(nil, `{"LDAP":{"Consoles":[%q]},"Groups":[{"Group":"viewer","Roles":["viewer"]},{"Group":"admin","Roles":["admin"]}]}`, f.cred.Operator))
 }
 

@@ -159,7 +159,7 @@ func newAuditedTeams(t *testing.T) *teams {
 			return nil, fleet.Errorf(fleet.Unavailable, "no route to hush-voter")
 		}
 	})}
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 	w.line(parameterChange("/hush-path/hush-name"))
 	w.line(fleet.AuditRecord{Activity: fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostLost}, Voter: nodeID(hushVoter)}, hushDB)
 	w.define(fleet.NotificationType, "hush-notification", []byte(`{"Webhook":{"URL":"https://hush-hook.example/"}}`))

@@ -121,7 +121,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 			return err
 		}
 	}}, change...)...)
-	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.Level5, 1) })
+	w.write(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 	w.seedHosts()
 	w.seedOperators()
 	w.seedCommands()

@@ -30,8 +30,7 @@ import (
 //
 // The same holds for a voter's quorum and issuer certificates, which only the offline root key can
 // renew. It is trust.json that ends a voter's authority, so VerifyChain ignores their end dates,
-// including those of the 400-day certificates that releases before 0.5.0 issued. Those releases do
-// enforce the dates, which is why QuorumValidity is long.
+// including those of the 400-day certificates that releases before 0.5.0 issued.
 const (
 	RootValidity   = 100 * 365 * 24 * time.Hour
 	QuorumValidity = 50 * 365 * 24 * time.Hour // quorum and issuer certificates

@@ -327,7 +327,8 @@ func (t *Trust) Certifies(peer Peer) bool {
 	return beforeChange.IsVoter(peer.Node, peer.Key)
 }
 
-// Legacy returns the last trust.json of the first root key. Releases before 0.4.0 read no other.
+// Legacy returns the last trust.json of the first root key. A host on release 0.3.0 reads no
+// other, and needs it to accept its upgrade.
 func (t *Trust) Legacy() *Trust {
 	if t == nil || t.Succession == nil {
 		return t

@@ -148,7 +148,6 @@ func TestFollowerWaitsForEnrollment(t *testing.T) {
 		newHost := f.agent("web1")
 
 		f.wantAccepted("an RPC connection", f.gate.Admit(transport.RPC, newHost))
-		f.wantRefused("a reverse connection", f.gate.Admit(transport.Reverse, newHost), fleet.Unavailable)
 		f.wantRefused("a duplex connection", f.gate.Admit(transport.Duplex, newHost), fleet.Unavailable)
 		f.wantRefused("a call", f.gate.CheckCaller(f.Member(), newHost), fleet.Unavailable)
 		f.wantRefused("a removed host", f.admit(f.agent("old")), fleet.Denied)

@@ -27,7 +27,6 @@ import (
 	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/liveness"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -85,9 +84,10 @@ func (r *Responder) Respond(
 	r.cfg.Addresses.NoteSourceAddress(peer)
 
 	trust := store.Trust()
-	if req.Level < entry.Level6 && trust.Succession != nil {
-		// The root key was replaced, but this host cannot accept a new one yet. It gets the last
-		// trust.json of the first key, and a warning, which replaces the last one in a full list.
+	if req.Level == 0 && trust.Succession != nil {
+		// The root key was replaced, but this host runs release 0.3.0, or may be rolled back to it. It
+		// gets the last trust.json of the first key, so that it can accept its upgrade, and a warning,
+		// which replaces the last one in a full list.
 		trust = trust.Legacy()
 		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
 		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
@@ -171,9 +171,8 @@ func (r *Responder) newExcuses() *quiet.Voter {
 		HostsPerBeat: r.cfg.HostsPerBeat,
 		News:         r.heartbeatNews,
 		Hosts: func() int {
-			store := r.cfg.Member.Store()
-			if store.Features() >= entry.Level6 && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
-				return store.NodeCount()
+			if r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
+				return r.cfg.Member.Store().NodeCount()
 			}
 			return 0 // no host is excused
 		},

@@ -104,7 +104,8 @@ func (x *Exchange) swapAt(ctx context.Context, id fleet.NodeID, addr string) boo
 		return false
 	}
 
-	// Releases before 0.4.0 return no trust.json here, but accept the agent's certificate.
+	// A host on release 0.3.0 returns no trust.json here, but accepts the agent's certificate. It must
+	// know the voters to get its upgrade.
 	return x.OverRPC(ctx, x.cfg.RPC, rpc.Agent(id)) == nil
 }
 

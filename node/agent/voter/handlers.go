@@ -126,9 +126,6 @@ func (v *Voter) handleTakeOver(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, e
 }
 
 func (v *Voter) handlePresence(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
-	if v.Store().Features() < entry.Level6 {
-		return v.presence().Ungrouped(), nil // the caller may run a release that reads only this form
-	}
 	return v.presence(), nil
 }
 

@@ -133,11 +133,6 @@ func (v *Voter) DrainState(ctx context.Context, id fleet.NodeID) (*rpc.DrainStat
 	return rpc.MethodDrainState.Call(ctx, v.Member.RPC, rpc.Agent(id), &rpc.Empty{})
 }
 
-// PatchHarm reads from a host's inventory whether patching left it drained or left services stopped.
-func (v *Voter) PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error) {
-	return v.inventoryDB.PatchHarm(ctx, id)
-}
-
 // SetConditions commits the notes that change a condition.
 func (v *Voter) SetConditions(ctx context.Context, notes []entry.Note) error {
 	return v.Notes().SetConditions(ctx, notes)

@@ -61,7 +61,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "stores", Part: v.stores},
 		{Name: "package catalog", Part: softwarepkg.Catalog{Read: v.Read, Associations: v.assigner.Catalog}},
 		{Name: "advisories", Part: v.advisories},
-		{Name: "snapshots", Part: &snapshots.Part{Voter: v, Every: 2 * v.cfg.View.HeartbeatInterval()}},
+		{Name: "snapshots", Part: &snapshots.Part{Voter: v}},
 		{Name: "notifier", Part: v.notifier},
 		{Name: "AWS notes", Part: awswarnings.New(v)},
 		{Name: "parameter policies", Part: &paramexpiry.Part{Host: v, Every: v.cfg.View.HeartbeatInterval(), Log: v.Log("parameters")}},

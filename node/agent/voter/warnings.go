@@ -97,7 +97,7 @@ func (v *Voter) leaderWarnings(ctx context.Context) (all []fleet.Warning) {
 	defer cancel()
 	resp, err := rpc.MethodWarnings.Call(ctx, v.Member.RPC, rpc.QuorumHost(leader), &rpc.Empty{})
 	if err != nil {
-		return nil // the leader is unreachable or needs an upgrade, and each has its own warning
+		return nil // the leader is unreachable, which has its own warning
 	}
 
 	for _, row := range resp.Rows {

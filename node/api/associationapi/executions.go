@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"time"
 
-	"fleet/node/compat"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/shorten"
@@ -154,7 +153,7 @@ func (h *history) resultOf(host fleet.NodeID, run *fleet.AssociationRun) fleet.H
 		Version:    run.Version,
 		Started:    run.Started,
 		Status:     inventorydb.KnownStatus(run.Status),
-		Reason:     shortReason(compat.ExplainRefusal(run.Reason)),
+		Reason:     shortReason(run.Reason),
 	}
 	switch {
 	case run.Ended == 0:

@@ -19,7 +19,6 @@ import (
 	"fleet/node/api/clusterview"
 	"fleet/node/api/scope"
 	"fleet/node/command/engine"
-	"fleet/node/compat"
 	"fleet/node/feature/coverage"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
@@ -181,7 +180,7 @@ func statusFromReport(r inventorydb.AssociationReport, active *engine.Active, st
 	case succeeded && stale != "":
 		return fleet.SyncUnknown, stale
 	}
-	return r.Status, compat.ExplainRefusal(r.Reason)
+	return r.Status, r.Reason
 }
 
 // strandedHosts returns the hosts that failed in the last rollout, if no version is active. They

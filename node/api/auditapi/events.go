@@ -14,7 +14,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/notification"
-	"fleet/raftfsm/entry"
 )
 
 // Events are not stored. They are derived from the lines of the audit trail, which are numbered
@@ -54,8 +53,8 @@ func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.L
 	if err := s.refresh(ctx, c.Stale); err != nil {
 		return err
 	}
-	if h.Trail == nil || c.Scope.Store.Features() < entry.Level5 {
-		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
+	if h.Trail == nil {
+		return fleet.Errorf(fleet.Conflict, "this voter has no audit trail")
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/x-ndjson")

@@ -237,7 +237,7 @@ func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
 }
 
 // addModeParameters shows the reserved parameters that keep a command from applying its document. Without
-// them, a client that repeats the command would apply it. Released clients reject them as unknown.
+// them, a client that repeats the command would apply it.
 func addModeParameters(view *ssm.Command, cmd *fleet.Command) {
 	var parameters wire.StringMap
 	if wire.Unmarshal(cmd.Parameters, &parameters) != nil {

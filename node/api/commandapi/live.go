@@ -228,10 +228,6 @@ func (l *live) pull(ctx context.Context, r row, piece *fleet.OutputPiece) error 
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case fleet.KindOf(err) == fleet.NotFound:
-			// The host's release does not support live output. Tell the client with an empty piece.
-			piece.Older = true
-			return l.send(piece, nil, nil)
 		case err != nil:
 			backoff.Wait(ctx)
 			continue

@@ -82,7 +82,7 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 		e.Deadline = fleet.InstantOf(r.cmd.FinishBy(r.inv) + int64(entry.Skew))
 	}
 
-	// The reason of a successful patch command is a remark. An older host sends only its text.
+	// The reason of a successful patch command is a remark. An old stored result has only its text.
 	if document.Patches(r.cmd.DocumentName) && r.inv.State == fleet.Success && e.Reason != "" {
 		e.PatchRemark = new(r.inv.Remark())
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"fleet/node/api/apicall"
-	"fleet/node/api/client"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
 	"fleet/node/command/ssmview"
@@ -108,7 +107,7 @@ func definitionPage(c *apicall.Call, store *state.Store, req *fleet.DescribeDefi
 	bytes := 0
 	for _, d := range store.Definitions(req.Type, req.Path, after, noLimit) {
 		v := d.Select("") // the default version
-		if v == nil || !c.Scope.SeesDefinition(d.Type, d.Name) || breaksOldClient(c, store, d, v) {
+		if v == nil || !c.Scope.SeesDefinition(d.Type, d.Name) {
 			continue
 		}
 
@@ -134,17 +133,6 @@ func viewOfDefinition(store *state.Store, d *fleet.Definition, v *fleet.Definiti
 	view := ssmview.Definition(store.View, d, v, content)
 	view.GrantStatus = grantStatus(store, d, v)
 	return view
-}
-
-// breaksOldClient reports whether a version must be left out of a list for a client before release
-// 0.4.0. Such a client cannot parse a baseline for an operating system that fleet does not patch,
-// and would then fail to patch any host. No host uses that baseline, so it is safe to omit.
-func breaksOldClient(c *apicall.Call, store *state.Store, d *fleet.Definition, v *fleet.DefinitionVersion) bool {
-	if d.Type != "Baseline" || c.Header.Get(client.LevelHeader) != "" { // only newer clients send the header
-		return false
-	}
-	b, err := definition.ParseBaseline(store.DefinedContent(v.Content))
-	return err == nil && !definition.Patchable(b.OperatingSystem)
 }
 
 // grantStatus returns whether a grant is active or dormant, or "" unless v is the newest version of one.

@@ -12,7 +12,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -86,7 +85,7 @@ func (h *Handlers) memberView(store *state.Store, quorum *statewriter.QuorumView
 	return m
 }
 
-// GetTrust returns the signed list of voters, in a format that the client can read.
+// GetTrust returns the signed list of voters.
 func (h *Handlers) GetTrust(ctx context.Context, c *apicall.Call, store *state.Store,
 	_ *fleet.GetTrustRequest) (*fleet.GetTrustResult, error) {
 	trust := store.Trust()
@@ -102,13 +101,6 @@ func (h *Handlers) GetTrust(ctx context.Context, c *apicall.Call, store *state.S
 		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.Scope.Sees(id) })
 	}
 
-	level, err := c.ClientLevel()
-	if err != nil {
-		return nil, err
-	}
-	if level < entry.Level6 {
-		trust = trust.Legacy()
-	}
 	return &fleet.GetTrustResult{Trust: trust.Raw(), RootCertificate: store.Fleet().RootCertificate, Eligible: eligible}, nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/liveness"
 	"fleet/node/trust/authz"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -112,12 +111,9 @@ func (h *Handlers) voterRestarting(cluster *clusterview.View) (restarting bool) 
 	return restarting
 }
 
-// lacksBackupWithKeys reports whether the fleet could schedule backups with keys, but has not. A
-// schedule that fails has its own warning.
+// lacksBackupWithKeys reports whether no backups with keys are scheduled. A schedule that fails has
+// its own warning.
 func lacksBackupWithKeys(store *state.Store) bool {
-	if store.Features() < entry.Level7 {
-		return false
-	}
 	return !slices.ContainsFunc(store.BackupSchedules(), func(s *fleet.BackupSchedule) bool { return s.Keys })
 }
 

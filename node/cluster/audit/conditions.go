@@ -15,12 +15,7 @@ import (
 // replicated state, which an empty Value clears. Notes that would change nothing are skipped, so an
 // unchanged fleet writes no log entry.
 func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
-	store := n.host.Store().Snapshot()
-	if store.Features() < entry.Level5 {
-		return nil
-	}
-
-	changes, omitted := conditionChanges(store, notes)
+	changes, omitted := conditionChanges(n.host.Store().Snapshot(), notes)
 	for len(changes) > 0 {
 		batch := firstBatch(changes)
 		if err := n.propose(ctx, n.host.ID(), batch); err != nil {

@@ -93,7 +93,7 @@ func newFakeHost(t *testing.T, lines [][]byte) *fakeHost {
 	})
 	t.Cleanup(func() { h.client.Close(); h.net.Close() })
 	txn := h.store.Write()
-	txn.SetFeatures(entry.Level5, 1)
+	txn.SetFeatures(entry.MaxLevel, 1)
 	txn.SetStamp(firstHour.Add(time.Duration(len(lines)) * time.Hour).UnixNano())
 	txn.PutAudit(state.Audit{Seq: uint64(len(lines)), Hash: fleet.Sum(lines[len(lines)-1])})
 	txn.Commit()

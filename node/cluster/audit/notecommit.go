@@ -16,13 +16,8 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// Wait returns when the log has the activities that were added before, or ctx is done. A fleet
-// below entry.Level5 has no trail yet and cannot commit notes, so Wait then returns at once.
+// Wait returns when the log has the activities that were added before, or ctx is done.
 func (n *Notes) Wait(ctx context.Context) {
-	if n.host.Store().Features() < entry.Level5 {
-		return
-	}
-
 	// Queued notes have strictly increasing times, so a time identifies a position in the queue.
 	n.mu.Lock()
 	upTo := n.last
@@ -102,12 +97,10 @@ func firstBatch(notes []entry.Note) []entry.Note {
 }
 
 func (n *Notes) send(ctx context.Context, notes []entry.Note) error {
-	switch leader := n.host.Leader(); {
-	case n.host.Store().Features() < entry.Level5:
-		return errors.New("the audit trail has not started")
-	case leader == "":
+	switch leader := n.host.Leader(); leader {
+	case "":
 		return errors.New("there is no leader")
-	case leader == n.host.ID():
+	case n.host.ID():
 		return n.propose(ctx, leader, notes)
 	default:
 		_, err := rpc.MethodNote.Call(ctx, n.host.QuorumRPC(), rpc.QuorumHost(leader), &rpc.NoteRequest{Notes: notes})

@@ -31,9 +31,6 @@ func (c *Checker) proposeMarks(ctx context.Context) error {
 	if len(marks) < 2 {
 		return nil // there is no other voter
 	}
-	if c.host.FSM().Store().Features() < entry.KindMarks.Level() {
-		return nil // not all voters support the entry
-	}
 
 	_, err = c.host.Propose(ctx, &entry.Marks{Stamp: c.host.Stamp().UnixNano(), Marks: marks})
 	return err

@@ -10,7 +10,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/raftfsm/entry"
 )
 
 // codeActivation is SSM's error code for a rejected activation. It is final even if the kind
@@ -60,7 +59,7 @@ func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
 	}
 	if h.RootPin != issuing.RootPin {
 		return fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
-			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
+			WithHint("create a new one: fleet activation create")
 	}
 
 	if err := checkJoinPayload(h.Request); err != nil {
@@ -150,9 +149,10 @@ func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
 	a.Root = issuing.Root
 	a.GossipKeys = issuing.GossipKeys
 
-	// An older release cannot verify a trust.json that a replacement root key signed.
+	// A host on release 0.3.0 may have to rejoin before it can be upgraded. It sends no level, and
+	// cannot verify a trust.json that a replacement root key signed.
 	a.Trust = issuing.Trust
-	if issuing.RootPin != "" && h.Level < entry.Level6 {
+	if issuing.RootPin != "" && h.Level == 0 {
 		a.Trust = issuing.LegacyTrust
 	}
 	return nil

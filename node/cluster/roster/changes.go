@@ -71,7 +71,7 @@ func (c *Changes) Answer(store *state.Store, req *rpc.HeartbeatRequest, resp *rp
 		from := sort.Search(len(p.rows), func(row int) bool { return p.indexes[row] > req.ViewIndex })
 		rows := p.rows[from:]
 		resp.ViewIndex = p.last()
-		if req.Unpacks && len(rows) > maxPlain {
+		if len(rows) > maxPlain {
 			// Round the start down to a multiple of maxPlain: a host that needs the rows from 40 on
 			// gets those from 32 on. This repeats a few rows, but lets hosts share one encoding.
 			resp.PackedView = p.packed[from/maxPlain]()

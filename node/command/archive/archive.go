@@ -78,10 +78,6 @@ func (a *Archivist) archiveLoop(ctx context.Context) {
 	tooLarge := map[fleet.CommandID]bool{} // commands too large to archive
 	for sleep.For(ctx, Every) {
 		store := a.host.FSM().Store().Snapshot()
-		if store.Features() < entry.KindSeal.Level() {
-			continue // some voters cannot read Seal entries yet
-		}
-
 		newestFirst := store.AllCommands()
 		for _, c := range slices.Backward(newestFirst) {
 			if tooLarge[c.ID] || !a.isReadyToArchive(store, c) {

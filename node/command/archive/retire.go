@@ -20,10 +20,6 @@ const (
 // size of the state and its snapshots. Hosts keep command output under a separate size budget.
 func (a *Archivist) pruneLoop(ctx context.Context) {
 	for wait := retireFirst; sleep.For(ctx, wait); wait = retireEvery {
-		if a.host.FSM().Store().Features() < entry.KindRetire.Level() {
-			continue
-		}
-
 		for ctx.Err() == nil {
 			// A dry run keeps entries that would remove nothing out of the log.
 			e := &entry.Retire{Stamp: a.host.Stamp().UnixNano()}

@@ -42,7 +42,7 @@ func TestMissingOutputsHaveNoValue(t *testing.T) {
 			if d.Execution.Status != fleet.ExecutionFailed {
 				w.t.Errorf("the run is %s with the values %v, want Failed", d.Execution.Status, d.Execution.Run.Values)
 			}
-			if reason := d.Execution.Steps[0].Reason; !fleet.OutputLost.In(reason) {
+			if reason := d.Execution.Steps[0].Reason; !fleet.HasReason(fleet.OutputLost, reason) {
 				w.t.Errorf("triggers would not recognize the reason %q", reason)
 			}
 		},

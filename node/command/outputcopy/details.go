@@ -9,12 +9,11 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
-	"fleet/raftfsm/entry"
 )
 
 // Keep stores details on this voter. Their hosts keep their own copies.
 func (r *Replicator) Keep(details [][]byte) error {
-	if len(details) > 1 && r.host.Store().Features() >= entry.Level4 {
+	if len(details) > 1 {
 		return r.host.Blobs().CacheAll(details)
 	}
 	for _, d := range details {

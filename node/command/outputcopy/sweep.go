@@ -14,7 +14,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
-	"fleet/raftfsm/entry"
 )
 
 // Run retries pending copies and replaces copies that were held by former voters.
@@ -44,12 +43,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 	}
 }
 
-// packSmallBlobs combines small blobs into larger files. Older releases treat such blobs as
-// missing, so it does nothing until the fleet's feature level excludes those releases.
+// packSmallBlobs combines small blobs into larger files.
 func (r *Replicator) packSmallBlobs() {
-	if r.host.Store().Features() < entry.Level4 {
-		return
-	}
 	if err := r.host.Blobs().Pack(); err != nil {
 		r.host.Log("copies").Warn("failed to pack small outputs", "err", err)
 	}

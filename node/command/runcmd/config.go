@@ -101,12 +101,6 @@ type Config struct {
 	MaxParallel int   // concurrent commands, at most 64, plus one for each operator with none running
 	MaxQueue    int   // maximum queued commands
 	StreamCap   int64 // bytes stored per output stream of a step
-
-	// KeepTails reports whether the voters accept StreamDetail.Tail. If it is nil, they do not.
-	KeepTails func() bool
-
-	// SignCodes reports whether the voters accept results with reason codes. If it is nil, they do not.
-	SignCodes func() bool
 }
 
 func (c Config) withDefaults() Config {

@@ -224,7 +224,7 @@ func overallSuccess(steps []document.Step, outcomes []Outcome) Outcome {
 	remarks := "" // each starts with "; "
 	outcomes, rebooted := settleDeferredReboots(steps, outcomes)
 	if rebooted {
-		remarks = "; " + fleet.PatchRemark{Rebooted: true}.String() // released voters find it only at the start
+		remarks = "; " + fleet.PatchRemark{Rebooted: true}.String() // fleet.ParsePatchRemark finds it only at the start
 	}
 	for i, o := range outcomes {
 		if o.Skipped {

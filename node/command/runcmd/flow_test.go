@@ -226,7 +226,7 @@ func TestOverallReportsCutOutput(t *testing.T) {
 		whole := documentOutcome(make([]document.Step, 2), []Outcome{
 			{State: state, Reason: strings.Repeat("x", maxReason)}, {State: fleet.Success, Reason: fleet.ReasonOutputCut},
 		})
-		if !fleet.OutputWasCut(truncateText(whole.Reason, maxReason)) {
+		if !fleet.HasReason(fleet.OutputCut, truncateText(whole.Reason, maxReason)) {
 			t.Errorf("%s: %q", state, whole.Reason)
 		}
 	}

@@ -43,7 +43,7 @@ func TestResultNamesASkipForThePlatform(t *testing.T) {
 		"another reason":         {steps: []string{`action: "aws:updateAgent"`}},
 	} {
 		state, output := sendDocument(t, documentWithSteps(test.steps...), "", nil)
-		if state != fleet.Success || fleet.OtherPlatform.In(strings.TrimSpace(output)) != test.named {
+		if state != fleet.Success || fleet.HasReason(fleet.OtherPlatform, strings.TrimSpace(output)) != test.named {
 			t.Errorf("%s: got %v, %q", name, state, output)
 		}
 	}
@@ -61,7 +61,7 @@ func runAsNested(t *testing.T, steps ...string) (document.Step, Outcome) {
 func TestNestedDocumentForAnotherPlatformIsSkipped(t *testing.T) {
 	outer, inner := runAsNested(t, msiStep)
 	whole := documentOutcome([]document.Step{outer}, []Outcome{inner})
-	if !whole.Skipped || !fleet.OtherPlatform.In(whole.Reason) {
+	if !whole.Skipped || !fleet.HasReason(fleet.OtherPlatform, whole.Reason) {
 		t.Errorf("got %+v", whole)
 	}
 }

@@ -20,7 +20,7 @@ func combine(action string, outcomes ...Outcome) Outcome {
 	return documentOutcome(steps, outcomes)
 }
 
-// Released clients and voters read only the text, so it must imply the same codes that the host signs.
+// fleet.HasReason reads the text of a result without codes, so the text must imply exactly those that the host signs.
 func TestCodesAgreeWithText(t *testing.T) {
 	type codes = []fleet.ReasonCode
 	var (
@@ -54,7 +54,7 @@ func TestCodesAgreeWithText(t *testing.T) {
 			whole := combine(ActionScript, c.steps...)
 
 			for _, code := range (codes{fleet.StepsSkipped, fleet.NoStepRan, fleet.OtherPlatform, fleet.StepUnsupported, fleet.OutputCut}) {
-				signed, inText := slices.Contains(whole.ReasonCodes, code), code.In(whole.Reason)
+				signed, inText := slices.Contains(whole.ReasonCodes, code), fleet.HasReason(code, whole.Reason)
 				if want := slices.Contains(c.want, code); signed != want || inText != want {
 					t.Errorf("%s: signed is %t, and in %q it is %t, want %t", code, signed, whole.Reason, inText, want)
 				}

@@ -245,9 +245,9 @@ func (r *Runner) sign(k journal.Key, index uint32, o Outcome, detail []byte, sta
 		Started: started,
 		Ended:   ended.UnixNano(),
 		Reason:  truncateText(o.Reason, maxReason),
-	}
-	if r.cfg.SignCodes != nil && r.cfg.SignCodes() {
-		result.ReasonCodes, result.PatchRemark = o.ReasonCodes, o.Patch
+
+		ReasonCodes: o.ReasonCodes,
+		PatchRemark: o.Patch,
 	}
 	if detail != nil {
 		result.Detail = fleet.Sum(detail)

@@ -259,21 +259,20 @@ func TestTruncatedOutputKeepsItsEnd(t *testing.T) {
 	}
 	all := numbers.String()
 	for name, test := range map[string]struct {
-		limit          int
-		keeper, oldest bool
-		want           int // bytes of the end
+		limit  int
+		keeper bool
+		want   int // bytes of the end
 	}{
 		"far over the limit":  {limit: 100_000, want: process.MaxTail},
 		"just over the limit": {limit: len(all) - 3, want: 3},
 		"at the limit":        {limit: len(all)},
 		"with a keeper":       {limit: 100_000, keeper: true, want: process.MaxTail},
-		"with older voters":   {limit: 100_000, oldest: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(time.Now().Round(0))
 			h := w.newHost(t, t.TempDir(), func(cfg *Config) {
-				cfg.StreamCap, cfg.KeepTails = int64(test.limit), func() bool { return !test.oldest }
+				cfg.StreamCap = int64(test.limit)
 				if test.keeper {
 					if cfg.Cgroups, cfg.Outlive = process.OpenCgroups(), true; !cfg.Cgroups.Outlive() {
 						t.Skip("no control groups that outlive a service")

@@ -299,13 +299,12 @@ func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail,
 
 	stdout, outNote := out.finish("stdout", inline)
 	stderr, errNote := errs.finish("stderr", inline-len(stdout.Inline))
-	if r.cfg.KeepTails != nil && r.cfg.KeepTails() {
-		// A truncated stream also reports its last bytes. These tails share the rest of the inline
-		// budget, and stderr has priority.
-		room := inline - stdout.embedded() - stderr.embedded()
-		stderr.Tail = errs.unstoredTail(&stderr, room)
-		stdout.Tail = out.unstoredTail(&stdout, room-len(stderr.Tail))
-	}
+
+	// A truncated stream also reports its last bytes. These tails share the rest of the inline
+	// budget, and stderr has priority.
+	room := inline - stdout.embedded() - stderr.embedded()
+	stderr.Tail = errs.unstoredTail(&stderr, room)
+	stdout.Tail = out.unstoredTail(&stdout, room-len(stderr.Tail))
 
 	o = applyExitRules(t.Step, o)
 	for _, note := range []string{outNote, errNote} {

@@ -32,8 +32,7 @@ const (
 // answer is a host's reported patch state.
 type answer struct {
 	rpc.PatchStateResponse
-	up     bool
-	legacy bool // the host's release lacks the PatchState RPC
+	up bool // a host whose state is unknown counts as down
 
 	changing bool // an association has its turn there; see withDrainState
 }
@@ -59,36 +58,19 @@ func askEach(ctx context.Context, hosts []target, ask func(context.Context, targ
 }
 
 // askOne queries one host, and records whether it was reachable.
-func (g *Gate) askOne(ctx context.Context, t target) (a answer) {
+func (g *Gate) askOne(ctx context.Context, t target) answer {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	resp, err := g.host.PatchState(ctx, t.node, &rpc.PatchStateRequest{Command: t.command})
-	if err == nil {
-		a = answer{PatchStateResponse: *resp, up: true}
-	} else if fleet.KindOf(err) == fleet.NotFound { // the host is online, but lacks this RPC
-		a = g.fromInventory(ctx, t.node)
-	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !a.up {
+	if err != nil {
 		g.unreachable[t.node] = time.Now()
-		return a
+		return answer{}
 	}
 	delete(g.unreachable, t.node)
-	return a
-}
-
-// fromInventory derives the state of an online host whose release is too old to report it.
-func (g *Gate) fromInventory(ctx context.Context, id fleet.NodeID) answer {
-	drainProblem, stoppedServices, err := g.host.PatchHarm(ctx, id)
-	a := answer{up: err == nil, legacy: true} // a host whose state is unknown counts as down
-	a.Drained = drainProblem != ""
-	a.Trouble = drainProblem
-	if stoppedServices != "" {
-		a.Trouble = "services that ran before do not run: " + stoppedServices
-	}
-	return a
+	return answer{PatchStateResponse: *resp, up: true}
 }
 
 // A survey asks the members of each cluster at most once, for one decision about a command.
@@ -140,7 +122,6 @@ func (s *survey) askMember(ctx context.Context, t target) answer {
 // It prefers the member's own answer, and falls back to what the voters have recorded.
 func (s *survey) describeProblem(id fleet.NodeID) string {
 	a := s.answers[id]
-	conclusive := !a.legacy || a.Trouble != "" // an older agent's inventory may lag behind a failure
 	recorded := s.v.PatchHost(id)
 	row := target{s.c.ID, id}.row(s.v)
 	failed := row != nil && engine.PatchOutcome(row) == fleet.PatchFailed
@@ -148,11 +129,11 @@ func (s *survey) describeProblem(id fleet.NodeID) string {
 	switch {
 	case failed && isRebootCommand(s.c): // the host's patch state does not record this
 		return "its reboot failed"
-	case a.up && conclusive:
+	case a.up:
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
-	case !a.up && recorded.Kind != "":
+	case recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
-	case !a.up && hasDrainTurn(s.v, id):
+	case hasDrainTurn(s.v, id):
 		return "it has not returned from a change by an association"
 	case failed:
 		return "its installation failed"

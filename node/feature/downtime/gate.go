@@ -16,7 +16,6 @@ import (
 
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -31,14 +30,12 @@ type Host interface {
 	Now() time.Time   // the wall clock
 	Stamp() time.Time // fleet time
 	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
-	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	Log(component string) *slog.Logger
 
 	// AbsentVoter returns another voter that does not answer or is about to reboot, or "".
 	AbsentVoter(ctx context.Context) fleet.NodeID
 	PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error)
 	DrainState(ctx context.Context, id fleet.NodeID) (*rpc.DrainStateResponse, error)
-	PatchHarm(ctx context.Context, id fleet.NodeID) (drained, stopped string, err error)
 	SetConditions(ctx context.Context, notes []entry.Note) error
 }
 
@@ -61,10 +58,6 @@ type Gate struct {
 	parsing    sync.Mutex // guards:
 	parsed     map[fleet.CommandID]effect
 	canaryRuns map[fleet.CommandID]canaryRun
-
-	asking    sync.Mutex // guards:
-	asked     time.Time
-	oldAgents map[fleet.NodeID]bool // those without snapshots
 }
 
 // target is one host of a command.

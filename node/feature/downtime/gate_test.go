@@ -12,7 +12,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/entry"
@@ -26,11 +25,8 @@ type leader struct {
 	store     *state.Store
 	voterDown bool
 	responses map[fleet.NodeID]*rpc.PatchStateResponse
-	seen      map[fleet.NodeID]presence.Seen
 	commits   int // how often a condition has changed
 }
-
-func (l *leader) Presence(context.Context) map[fleet.NodeID]presence.Seen { return l.seen }
 
 func (*leader) ID() fleet.NodeID      { return "v1" }
 func (*leader) Leads() bool           { return true }
@@ -132,25 +128,6 @@ func TestClusterGate(t *testing.T) {
 		if risk := len(g.FleetWarnings()) > 0; held != (c.wait != "") || resp.Wait != c.wait || risk != c.risk {
 			t.Errorf("%s: held %v, answer %+v, warning %v", name, held, resp, risk)
 		}
-	}
-}
-
-func TestOldAgentWithSnapshotWaits(t *testing.T) {
-	for label, want := range map[string]bool{"production": true, "none": false, "": false} {
-		synctest.Test(t, func(t *testing.T) {
-			l := newLeader(map[string]string{"patch-snapshot": label})
-			l.seen = map[fleet.NodeID]presence.Seen{"a": {Version: "0.3.0"}, "b": {Version: "0.4.0"}}
-			g := New(l)
-			held := func(id fleet.NodeID) bool { return g.Apart(t.Context(), l.store.Command("rest"))(id) }
-			if a, b := held("a"), held("b"); a != want || b {
-				t.Errorf("label %q: the old agent is held: %v; the new one: %v", label, a, b)
-			}
-			l.seen["a"] = l.seen["b"]
-			time.Sleep(2 * releasesKnown)
-			if held("a") {
-				t.Errorf("label %q: the host is held after its upgrade", label)
-			}
-		})
 	}
 }
 

@@ -235,9 +235,7 @@ func (m *monitor) poll(
 		if t.command != noCommand {
 			notes = append(notes, delayNote(t, cmp.Or(status.Text, a.Waiting), waits[t]))
 		}
-
-		conclusive := a.up && !a.legacy // an older agent's inventory may lag behind a failure
-		healthy[t.node] = conclusive && status.Kind == ""
+		healthy[t.node] = a.up && status.Kind == ""
 	}
 
 	m.stopFollowing(v, healthy)

@@ -55,7 +55,7 @@ func (m *monitor) dueHosts(v state.View, followed map[fleet.NodeID]fleet.Command
 }
 
 // keepFollowing makes the monitor query installing hosts for a while after their command ends. It may
-// not have seen a host's problem yet, and an older agent's inventory can arrive after its result.
+// not have seen a host's problem yet.
 func (m *monitor) keepFollowing(command fleet.CommandID, installing []fleet.NodeID) {
 	now := time.Now()
 	m.mu.Lock()

@@ -164,16 +164,10 @@ func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool,
 	return !given, ""
 }
 
-// queryBlocker checks the cluster of a host, its agent and the voters for a reason why the host
+// queryBlocker checks the cluster of a host and the voters for a reason why the host
 // must wait, and returns it or "". Other hosts may overtake it, unless it waits for a voter.
 func (d *decision) queryBlocker(ctx context.Context, id fleet.NodeID, isVoter bool) (blocker string, mayBeOvertaken bool) {
-	memberProblem := d.judge(ctx, id).wait
-
-	// An agent that ignores its repository snapshot would install other versions than intended.
-	if !isRebootCommand(d.c) && d.ignoresSnapshot(ctx, id) {
-		return "an upgrade of its agent, which would ignore its default snapshot", true
-	}
-	if memberProblem != "" {
+	if memberProblem := d.judge(ctx, id).wait; memberProblem != "" {
 		return memberProblem, true
 	}
 

@@ -49,7 +49,7 @@ func change(store *state.Store, f func(*state.Txn)) {
 func webFleet(n int) *state.Store {
 	store := raftfsm.New("").Store()
 	change(store, func(txn *state.Txn) {
-		txn.SetFeatures(entry.Level5, 1)
+		txn.SetFeatures(entry.MaxLevel, 1)
 		for i := 1; i <= n; i++ {
 			txn.PutNode(&fleet.Node{ID: webID(i), Key: fleet.PublicKey{byte(i), byte(i >> 8), 1}, Name: fmt.Sprint("web", i), Labels: text{"env": "prod"}})
 		}

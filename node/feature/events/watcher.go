@@ -116,9 +116,6 @@ func (t *term) notBefore(age, wait int) time.Duration {
 // observeAndCommit observes the fleet once, and commits the changes that are due.
 func (t *term) observeAndCommit(ctx context.Context) error {
 	store := t.Store().Snapshot()
-	if store.Features() < entry.Level5 {
-		return nil
-	}
 	seen, err := t.Observe(ctx, store)
 	if err != nil {
 		return err

@@ -268,8 +268,6 @@ func (r *Registry) ask(
 
 	resp, err := rpc.MethodStoreState.Call(ctx, r.voter.RPC(), rpc.Agent(id), &req)
 	switch {
-	case fleet.UnknownMethod.In(err):
-		v.Error = "its agent needs an upgrade"
 	case err != nil:
 		v.Error = "it does not answer"
 	case len(resp.Missing) != len(sets):

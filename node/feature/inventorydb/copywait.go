@@ -12,7 +12,6 @@ import (
 
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
-	"fleet/raftfsm/entry"
 )
 
 const (
@@ -78,7 +77,7 @@ func (c *copier) reached(want copyPosition) bool {
 // works without that, as it does without a leader.
 func (d *DB) awaitLeadersReports(ctx context.Context) {
 	leader := d.host.Leader()
-	if leader == "" || d.host.Store().Features() < entry.Level8 {
+	if leader == "" {
 		return
 	}
 	if leader == d.host.ID() {

@@ -28,7 +28,7 @@ func startFollower(t *testing.T) (leader, follower *quorumHost, leaderDB, follow
 
 	for _, voter := range []*quorumHost{leader, follower} {
 		tx := voter.store.Write()
-		tx.SetFeatures(entry.Level8, 0)
+		tx.SetFeatures(entry.MaxLevel, 0)
 		tx.Commit()
 	}
 	followerDB, _ = follower.start(t)

@@ -29,24 +29,3 @@ func (d *DB) HasPatchScans(ctx context.Context) (found bool, err error) {
 	}
 	return found, err
 }
-
-// patchHarmSQL reads one host's latest patch summary. has_patch_summary links each host to its
-// summaries, and the link without an "end day" is current.
-const patchHarmSQL = `SELECT Drained, Stopped FROM has_patch_summary JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id"
-WHERE node = ? AND "end day" IS NULL`
-
-// PatchHarm returns the problems that patching has left on a host, according to its last report.
-// drained is why the host is still out of service, and stopped lists the services that patching
-// stopped. Both are empty if the host has no report.
-func (d *DB) PatchHarm(ctx context.Context, node fleet.NodeID) (drained, stopped string, err error) {
-	if !d.exists() {
-		return "", "", nil // the database has not been created yet
-	}
-
-	readRow := func(row *sqlite3.Stmt) {
-		drained = row.ColumnText(0)
-		stopped = row.ColumnText(1)
-	}
-	err = d.read(ctx, patchHarmSQL, readRow, string(node))
-	return drained, stopped, err
-}

@@ -92,7 +92,7 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // serve answers a request. A script stops once most voters have answered 403 or 404 for some
-// minutes, and retries after anything else. A script of release 0.5.0 stops at the first 403.
+// minutes, and retries after anything else.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	activation := fleet.ActivationID(r.PathValue("activation"))
 	digest, err := fleet.ParseDigest(r.PathValue("digest"))

@@ -12,7 +12,7 @@ func TestDormantFollowsOwner(t *testing.T) {
 	const signed = 100
 	store := state.New()
 	txn := store.Write()
-	txn.SetFeatures(entry.Level5, 1)
+	txn.SetFeatures(entry.MaxLevel, 1)
 	txn.SetStamp(signed + 10)
 	txn.AddRoleVersion("web", state.RoleVersion{Stamp: 2, Rules: []fleet.AccessRule{{Operations: []string{"GetSecrets"}, Paths: []string{"/web"}}}})
 	for name, o := range map[fleet.OperatorName]fleet.Operator{"bot": {}, "expired": {Until: signed + 5}, "newer": {Created: signed + 1}} {

@@ -309,11 +309,8 @@ func (k *Keyring) Lead(ctx context.Context) {
 		changed := store.WatchTrust() // before the check, so that no change is missed
 
 		var again <-chan time.Time
-		if store.Features() >= entry.KindSecretKey.Level() && store.SecretKeyDue() {
+		if store.SecretKeyDue() {
 			lastError = k.rotateOrWarn(ctx, lastError)
-			again = time.After(tryEvery)
-		} else if store.SecretKey() == nil {
-			// The feature level is too low for the first key. Poll until the level is raised.
 			again = time.After(tryEvery)
 		}
 

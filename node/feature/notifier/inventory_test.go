@@ -27,7 +27,7 @@ func (s sink) Inventory(ctx context.Context, key string, _ []byte) error {
 // updating the bucket, and data appears within a few minutes.
 func TestInventorySyncRepeatsAndReportsFailures(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.Level7, 1) })
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 		w.secret("/key", "secret")
 		bucket := &fleet.S3Sink{Location: "s3://logs", AccessKey: "own", SecretKey: "{{ssm-secure:/key}}", Inventory: true}
 		w.put("sync", fleet.Notification{S3: bucket})

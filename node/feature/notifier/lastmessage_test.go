@@ -45,7 +45,7 @@ func TestEverySinkGetsOneLastMessage(t *testing.T) {
 		"s3":      {S3: &fleet.S3Sink{Location: "s3://logs", AccessKey: "AKID", SecretKey: "{{ssm-secure:/url}}"}},
 	}
 	inWorld(t, func(w *world) {
-		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.Level8, 1) })
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 		w.secret("/url", "https://chat.example/a")
 		for name, n := range all {
 			w.put(name, n)

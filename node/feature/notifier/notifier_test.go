@@ -404,27 +404,9 @@ func TestNotesOfATestSeeSecretURLs(t *testing.T) {
 	})
 }
 
-func TestNewSinkSettingsWaitForTheLevel(t *testing.T) {
-	for _, content := range []string{
-		`{"Teams": {"URL": "https://a.example"}}`, `{"Syslog": {"Server": "tcp://a.example", "Framing": "newline"}}`,
-		`{"Syslog": {"Server": "tcp://a.example", "Framing": ""}}`, `{"Slack": {"URL": "https://a.example"}, "ClientCert": ""}`,
-		`{"Slack": {"URL": "https://a.example"}, "ClientKey": ""}`,
-	} {
-		inWorld(t, func(w *world) {
-			w.define(fleet.NotificationType, "new", []byte(content), nil)
-			for _, level := range []uint32{entry.Level6 - 1, entry.Level6} {
-				w.change(func(txn *state.Txn) { txn.SetFeatures(level, 1) })
-				if err := w.test("new"); (err == nil) != (level == entry.Level6) {
-					w.t.Errorf("%s at level %d: %v", content, level, err)
-				}
-			}
-		})
-	}
-}
-
 func TestTeamsGetsDigests(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.Level6, 1) })
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 1) })
 		w.put("chat", fleet.Notification{On: []string{"parameter"}, Teams: &fleet.TeamsSink{URL: "https://chat.example/a"}})
 		w.parameters(1, 1)
 		time.Sleep(time.Second)

@@ -53,7 +53,7 @@ func TestOutage(t *testing.T) {
 
 func TestHeartbeat(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.Level6, 0) })
+		w.change(func(txn *state.Txn) { txn.SetFeatures(entry.MaxLevel, 0) })
 		w.put("alive", webhook("heartbeat"))
 		w.put("other", webhook("all"))
 		after := func(d time.Duration, want int, warnings ...string) {

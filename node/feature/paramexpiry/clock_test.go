@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/parampolicy"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -21,8 +23,9 @@ type jumps map[time.Duration]time.Duration
 
 // A fakeVoter leads until it proposes a deletion.
 type fakeVoter struct {
-	Host // nil: below entry.Level8, a deletion needs no signatures
+	Host // nil; Lead calls only the methods below
 
+	key    identity.PrivateKey
 	store  *state.Store
 	others []fleet.NodeID
 	stop   context.CancelFunc
@@ -33,6 +36,7 @@ type fakeVoter struct {
 }
 
 func (v *fakeVoter) Store() *state.Store                             { return v.store }
+func (v *fakeVoter) QuorumKey() identity.PrivateKey                  { return v.key }
 func (v *fakeVoter) OtherVoters() []fleet.NodeID                     { return v.others }
 func (v *fakeVoter) Stamp() time.Time                                { return v.Now() }
 func (*fakeVoter) SetConditions(context.Context, []entry.Note) error { return nil }
@@ -53,13 +57,26 @@ func (v *fakeVoter) Propose(context.Context, entry.Body) (raftfsm.Answer, error)
 	return raftfsm.Answer{}, nil
 }
 
-func TestExpiryWaitsWhileTheClockIsInDoubt(t *testing.T) {
-	const every = 30 * time.Minute
+// stateWithPolicy returns a state with a parameter that expires on January 20. The voter with the
+// given key can sign its deletion alone.
+func stateWithPolicy(t *testing.T, key identity.PrivateKey) *state.Store {
+	proof := identity.Proof{Fleet: fleet.ID(fleet.RandomID()), Operator: "ann", Operation: "Define", NotAfter: january(2).UnixNano()}
+
 	store := state.New()
 	txn := store.Write()
-	txn.SetFeatures(entry.Level7, january(1).UnixNano())
-	putParameter(t, txn, parampolicy.Pending, january(1)) // it expires on January 20
+	txn.SetFeatures(entry.MaxLevel, january(1).UnixNano())
+	txn.PutTrust(&identity.Trust{K: 1, Voters: []identity.TrustVoter{{Key: key.Public()}}})
+	txn.PutDefineRequest(&state.DefineRequest{Proof: identity.SignProof(key, proof)})
+	putParameter(t, txn, parampolicy.Pending, january(1))
 	txn.Commit()
+	return store
+}
+
+func TestExpiryWaitsWhileTheClockIsInDoubt(t *testing.T) {
+	const every = 30 * time.Minute
+	key, err := identity.GenerateKey()
+	testcheck.NoError(t, err)
+	store := stateWithPolicy(t, key)
 
 	for _, tt := range []struct {
 		name   string
@@ -80,7 +97,7 @@ func TestExpiryWaitsWhileTheClockIsInDoubt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithTimeout(t.Context(), 10*day)
 			defer stop()
-			voter := &fakeVoter{store: store, others: tt.others, stop: stop, started: time.Now(), wallAtStart: tt.start, jumps: tt.jumps}
+			voter := &fakeVoter{key: key, store: store, others: tt.others, stop: stop, started: time.Now(), wallAtStart: tt.start, jumps: tt.jumps}
 			part := &Part{Host: voter, Every: every, Log: slog.New(slog.DiscardHandler)}
 
 			part.Lead(ctx)

@@ -101,9 +101,6 @@ func (p *Part) enforce(ctx context.Context, clock *loneClock) error {
 
 // findDue returns the names of the parameters to delete, and the notes that bring the conditions up to date.
 func findDue(v state.View, now time.Time) (expired []string, notes []entry.Note) {
-	if v.Features() < entry.Level7 {
-		return nil, nil
-	}
 	if v.PausedSince() != 0 {
 		return nil, nil // after a restore, a policy may have been extended in the state that was lost
 	}

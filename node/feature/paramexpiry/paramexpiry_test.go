@@ -19,7 +19,7 @@ func january(day int) time.Time { return time.Date(2030, time.January, day, 0, 0
 func newState(t *testing.T) *state.Txn {
 	txn := state.New().Write()
 	t.Cleanup(txn.Abort)
-	txn.SetFeatures(entry.Level7, january(1).UnixNano())
+	txn.SetFeatures(entry.MaxLevel, january(1).UnixNano())
 	return txn
 }
 

@@ -58,10 +58,6 @@ func (p *Part) signExpiry(ctx context.Context, req *rpc.ExpiryRequest) (*rpc.Sig
 // expiryEntry returns the log entry that deletes a parameter, with the signatures that it needs.
 func (p *Part) expiryEntry(ctx context.Context, v state.View, d *fleet.Definition) (*entry.ExpireParameter, error) {
 	e := &entry.ExpireParameter{Stamp: p.Host.Stamp().UnixNano(), Name: d.Name}
-	if v.Features() < entry.Level8 {
-		return e, nil // older voters could not read the signatures
-	}
-
 	removal, err := raftfsm.ExpiryEffect(v, d, e.Stamp)
 	if err != nil {
 		return nil, err

@@ -13,7 +13,6 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/inventory"
-	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -30,7 +29,7 @@ func (p *Part) adviceFor(ctx context.Context, t *runcmd.Task) (*rpc.FixesRespons
 	return keptAnswer(t, file, func() *rpc.FixesResponse { return p.askMissingFixes(ctx) })
 }
 
-// askMissingFixes returns nil if the host does not use apt, or the voters run an older release.
+// askMissingFixes returns nil if the host does not use apt.
 func (p *Part) askMissingFixes(ctx context.Context) *rpc.FixesResponse {
 	tools := &pkgtool.Tools{Root: p.root}
 	osRelease := pkgtool.ReadRelease(tools.Path("/etc/os-release"))
@@ -54,9 +53,6 @@ func (p *Part) askMissingFixes(ctx context.Context) *rpc.FixesResponse {
 		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodMissingFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 		if err == nil {
 			return resp
-		}
-		if fleet.UnknownMethod.In(err) {
-			return nil
 		}
 		if attempt == attempts || !sleep.For(ctx, voterRetry) {
 			return &rpc.FixesResponse{Problem: "cannot ask the voters: " + err.Error()}

@@ -22,7 +22,6 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/inventory"
-	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -76,15 +75,12 @@ func keptAnswer(t *runcmd.Task, file string, ask func() *rpc.FixesResponse) (*rp
 }
 
 // fetchFixes asks the voters, with retries. If they give no agreed answer, the response's Problem
-// explains why. It returns nil if they run an older release, which does not know the request.
+// explains why.
 func (p *Part) fetchFixes(ctx context.Context, req *rpc.FixesRequest) *rpc.FixesResponse {
 	for attempt := 1; ; attempt++ {
 		resp, _, err := rpc.CallAgreeingVoters(ctx, rpc.MethodFixes, p.host.RPC(), p.host.Voters(), p.host.Trust().K, req)
 		if err == nil {
 			return resp
-		}
-		if fleet.UnknownMethod.In(err) {
-			return nil
 		}
 
 		failure := &rpc.FixesResponse{Problem: "cannot ask the voters for advisory data: " + err.Error()}

@@ -193,8 +193,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		}
 	}
 
-	// In an undo, InstallOverrideList selects what to revert instead of what to install. Release
-	// 0.4.0 rejects that combination, so it cannot revert everything by mistake.
+	// In an undo, InstallOverrideList selects what to revert instead of what to install.
 	if len(o.Undo) > 0 {
 		o.UndoOnly = o.Only
 		o.Only = nil

@@ -74,7 +74,7 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		MissingCount:                count(patchspec.Missing),
 		FailedCount:                 count(patchspec.Failed),
 
-		// Older clients and voters know only Problem, and must not call the host compliant.
+		// A query that reads only Problem must not call the host compliant.
 		Problem: cmp.Or(r.Error, r.Doubt(), r.ServicesProblem()),
 		Unknown: r.Unknown,
 		Stale:   r.Stale,

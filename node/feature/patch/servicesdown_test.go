@@ -96,7 +96,7 @@ func TestCrashLoopOutlastsTheRun(t *testing.T) {
 	same(t, "problem", h.install(Order{}).Problem(), patchspec.ServicesDown+"db.service (keeps restarting)")
 }
 
-// A scan finds every patch installed, but a service still down. Older clients and voters look only at
+// A scan finds every patch installed, but a service still down. A query may look only at
 // the summary's Problem, so that names the service too.
 func TestScanWithServiceDownIsNotCompliant(t *testing.T) {
 	t.Parallel()

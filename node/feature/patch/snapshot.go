@@ -98,7 +98,8 @@ func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name
 		}
 
 		// Without any sign of a snapshot, retry only once, and only if no voter has answered.
-		if !needsSnapshot && (outcome.anyAnswered() || attempt > 1) {
+		anyAnswered := len(outcome.unconfirmed) > 0
+		if !needsSnapshot && (anyAnswered || attempt > 1) {
 			return nil
 		}
 
@@ -135,11 +136,6 @@ func (p snapshotPoll) anyRequiresSnapshot() bool {
 		return true
 	}
 	return slices.ContainsFunc(p.unconfirmed, requiresSnapshot)
-}
-
-// anyAnswered reports whether a failed poll reached a voter, even one that is too old for snapshots.
-func (p snapshotPoll) anyAnswered() bool {
-	return len(p.unconfirmed) > 0 || fleet.UnknownMethod.In(p.err)
 }
 
 // requiresSnapshot reports whether a voter's answer rules out the host's repositories: it selects a

@@ -52,7 +52,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	dir := filepath.Dir(path)
 	t := &pkgtool.Tools{Log: log, Root: o.Root, Windows: pkgtool.ThisWindows(), MacOS: runtime.GOOS == "darwin"}
 	agent := agentLink{peers: pkgshare.Dial(filepath.Join(dir, socketFile))}
-	if o.Timeout != 0 { // an older agent does not relay permit requests
+	if o.Timeout != 0 { // only a command has a timeout, and the agent relays permit requests only for a command
 		agent.permitted = newPermitRequester(dir)
 	}
 

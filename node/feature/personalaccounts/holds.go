@@ -38,7 +38,7 @@ const (
 type hold struct {
 	Session fleet.CommandID
 	Grant   fleet.AccountGrant
-	Signer  rpc.Signer // zero with voters before 0.6.0
+	Signer  rpc.Signer // zero if a release before 0.6.0 saved the hold
 
 	Confirmed time.Time     // when a voter last confirmed the access, or the session was last open
 	Expires   time.Time     // zero if the access does not expire
@@ -112,11 +112,7 @@ func (p *Part) closeHoldLocked(session fleet.CommandID) {
 	}
 
 	isTwin := func(h *hold) bool { return h != closed && !h.open && h.live() && h.sameAccess(closed) }
-	switch {
-	case closed.Signer == rpc.Signer{}:
-		// Voters before 0.6.0 answer only while they store the session, and keep the newest longest.
-		p.dropHoldsLocked(isTwin)
-	case slices.ContainsFunc(p.state.Holds, isTwin):
+	if slices.ContainsFunc(p.state.Holds, isTwin) {
 		// The earlier one stays, because "fleet session kill" of this session must spare its jobs.
 		p.dropHoldsLocked(func(h *hold) bool { return h == closed })
 	}

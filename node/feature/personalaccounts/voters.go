@@ -38,7 +38,7 @@ func (v hostVoters) report(ctx context.Context, uses []rpc.GroupUse) error {
 		v.host.Log("accounts").Warn("the voters did not audit a use of groups", "err", err)
 		return nil
 	}
-	return err // voters before 0.6.0 lack the method, and get the report after their upgrade
+	return err
 }
 
 func (v hostVoters) hasLeft() bool { return v.host.Left() }

@@ -109,7 +109,7 @@ func (k *Store) acceptChunk(ctx context.Context, c *fleet.Command, req *rpc.Reco
 	if err := k.appendChunk(req); err != nil {
 		return err
 	}
-	if req.N == 0 { // hosts of earlier releases send no summary
+	if req.N == 0 { // a recording that release 0.2.0 left on a host has no summary
 		if err := k.addFromCommand(&fleet.SessionSummary{CommandId: c.ID, Recorded: fleet.RecordedYes}, c); err != nil {
 			k.host.Log("recordings").Warn("cannot index a recording", "session", c.ID, "err", err)
 		}

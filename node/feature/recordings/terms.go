@@ -27,10 +27,6 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// revocation is part of the protocol: hosts up to 0.3.0 recognize the end of access only by this
-// text, and kill the session whatever the cause.
-const revocation = "may no longer open sessions as"
-
 // SessionTerms returns how long a session's operator keeps their access. Once they have lost it,
 // the error satisfies either IsRevoked or IsExpired.
 func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordResponse, error) {
@@ -88,7 +84,7 @@ func (s sessionAccess) terms(v state.View, now int64) (*rpc.RecordResponse, erro
 		}
 	}
 	if cause != "" {
-		return nil, fleet.Errorf(fleet.Denied, "operator %q %s %s: %s", s.signer.Name, revocation, s.account, reason).Because(cause)
+		return nil, fleet.Errorf(fleet.Denied, "operator %q may no longer open sessions as %s: %s", s.signer.Name, s.account, reason).Because(cause)
 	}
 
 	terms := &rpc.RecordResponse{Personal: s.grant}

@@ -72,7 +72,7 @@ func newWorld(t *testing.T) *world {
 		Operator: fleet.Operator{Name: "ada", Keys: []fleet.PublicKey{key("ada").Public()}, May: []string{"*"}, Created: w.stamp()},
 		Node:     fleet.Node{ID: nodeID("voter"), Name: "voter", Key: key("voter").Public(), Address: "10.0.0.1:7790", AddressEpoch: uint32(w.now.Unix()), Enrolled: w.stamp()},
 	})})
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.Level6})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
 	for _, name := range slices.Sorted(maps.Keys(hostLabels)) {
 		if txn := w.fsm.Store().Write(); name == "voter" {
 			txn.Abort()

@@ -14,11 +14,9 @@ import (
 	"fleet/node/system/login"
 )
 
-// isFleetClient recognizes fleet exec and fleet shell. Earlier releases send the SSH
-// library's default version.
+// isFleetClient recognizes fleet exec and fleet shell.
 func isFleetClient(c ssh.ConnMetadata) bool {
-	version := string(c.ClientVersion())
-	return version == sessionwire.ClientVersion || version == "SSH-2.0-Go"
+	return string(c.ClientVersion()) == sessionwire.ClientVersion
 }
 
 // pendingLogin is a login that opens in the background.

@@ -35,9 +35,9 @@ func TestLateOutput(t *testing.T) {
 		silence, total  time.Duration
 		cut             bool
 	}{
-		"late":          {"", "(sleep .2; echo result) &", silence, total, false},
-		"silent_daemon": {"", "echo result; sleep 5 &", time.Millisecond, total, true},
-		"noisy_daemon":  {"", "echo result; while echo; do sleep .01; done &", silence, time.Millisecond, true},
+		"late":          {sessionwire.ClientVersion, "(sleep .2; echo result) &", silence, total, false},
+		"silent_daemon": {sessionwire.ClientVersion, "echo result; sleep 5 &", time.Millisecond, total, true},
+		"noisy_daemon":  {sessionwire.ClientVersion, "echo result; while echo; do sleep .01; done &", silence, time.Millisecond, true},
 		"ssh":           {openSSH, "(sleep .2; echo result) &", time.Millisecond, time.Millisecond, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -168,7 +168,7 @@ type relayed struct {
 	source string
 }
 
-// voterAddr replaces the client's address when a voter of an earlier release omits it.
+// voterAddr replaces the client's address if the voter has not sent a valid one.
 type voterAddr struct{ net.Addr }
 
 func (r relayed) RemoteAddr() net.Addr {

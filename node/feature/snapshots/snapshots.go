@@ -9,16 +9,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/sleep"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/snapshot"
 	"fleet/node/spec/warning"
@@ -30,33 +26,15 @@ type Voter interface {
 	Store() *state.Store
 	Read(ctx context.Context) (*state.Store, error)
 	Stamp() time.Time
-	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 }
 
 // Part answers hosts, and provides warnings.
 type Part struct {
 	Voter Voter
-	Every time.Duration // how often to check the releases of hosts
-
-	ignoring atomic.Value // []string; the hosts whose agent ignores their default
 }
 
-// Run periodically finds the hosts whose agent is too old to honor their default snapshot.
-func (p *Part) Run(ctx context.Context) error {
-	for sleep.For(ctx, p.Every) {
-		var old []string
-		seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return p.Voter.Presence(ctx) })
-		store := p.Voter.Store()
-		fleetDefault := store.DefaultSnapshot(state.Present)
-		for _, n := range store.Nodes() {
-			if snapshot.DefaultOf(n.Labels, fleetDefault) != "" && snapshot.Ignores(seen()[n.ID].Version) {
-				old = append(old, n.Name)
-			}
-		}
-		p.ignoring.Store(old)
-	}
-	return nil
-}
+// Run does nothing: the part only responds.
+func (*Part) Run(context.Context) error { return nil }
 
 // Answer registers the method of this package.
 func (p *Part) Answer(s *rpc.Server) {
@@ -177,10 +155,6 @@ func namesInUse(store *state.Store) map[string][]string {
 
 // FleetWarnings reports on the snapshots that hosts use by default, and on those with a label.
 func (p *Part) FleetWarnings() (all []fleet.Warning) {
-	if old, _ := p.ignoring.Load().([]string); len(old) > 0 {
-		all = append(all, warning.SnapshotIgnored.With(fleet.FewOf(old)))
-	}
-
 	store := p.Voter.Store()
 	users := namesInUse(store)
 	warned := map[string]bool{} // several labels can name one snapshot

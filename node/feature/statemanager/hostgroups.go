@@ -9,7 +9,6 @@ package statemanager
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"fleet/node/command/engine"
@@ -127,8 +126,6 @@ func (rec *Reconciler) fetchHostGroups(ctx context.Context, id fleet.CommandID) 
 		switch {
 		case err == nil:
 			return resp.Groups, nil
-		case fleet.UnknownMethod.In(err):
-			return nil, errors.New("a voter needs an upgrade")
 		case fleet.KindOf(err) == fleet.Denied, attempt == ownRecordAttempts:
 			return nil, err
 		}

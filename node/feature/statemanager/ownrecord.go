@@ -144,9 +144,6 @@ func (rec *Reconciler) fetchOwnRecord(ctx context.Context) (*rpc.OwnRecord, erro
 	votes := map[string]int{}
 	for _, voter := range rec.rankedVoters() {
 		r, err := rpc.MethodOwnRecord.Call(ctx, rec.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
-		if fleet.KindOf(err) == fleet.NotFound { // the voter's release lacks the method
-			err = errors.New("a voter needs an upgrade")
-		}
 		if err != nil {
 			failure = cmp.Or(failure, err)
 			continue

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/peer/rpc"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -208,12 +207,11 @@ func TestMergedTables(t *testing.T) {
 	if len(one.Groups) != 2 {
 		t.Errorf("%d groups, want b and c in one", len(one.Groups))
 	}
-	for _, tables := range [][2]*rpc.PresenceResponse{{one, two}, {one.Ungrouped(), two.Ungrouped()}} {
-		var m Merger
-		m.Add(v1, tables[0])
-		m.Add(v2, tables[1])
-		if got := m.Result(); !reflect.DeepEqual(got, want) {
-			t.Errorf("got  %+v\nwant %+v", got, want)
-		}
+
+	var m Merger
+	m.Add(v1, one)
+	m.Add(v2, two)
+	if got := m.Result(); !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }

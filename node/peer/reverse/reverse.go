@@ -6,7 +6,6 @@ package reverse
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -69,21 +68,17 @@ func (k *Connections) AwaitFirst(ctx context.Context) {
 
 // Run keeps the connections and serves the calls that come over them.
 func (k *Connections) Run(ctx context.Context) error {
-	// The queues' addresses are never used: the connections have their own.
-	opened := queues{transport.Duplex: listeners.NewQueue(nil, 0), transport.Reverse: listeners.NewQueue(nil, 0)}
-	servers, ctx := errgroup.WithContext(ctx)
-	servers.Go(func() error { return k.host.RPCServer().ServeUplinks(ctx, opened[transport.Duplex]) })
-	servers.Go(func() error { return k.host.RPCServer().ServeReverse(ctx, opened[transport.Reverse]) })
-	k.maintainAll(ctx, opened)
-	return servers.Wait()
+	// The RPC server accepts the sessions of these connections as if from a listener, whose address
+	// is never used.
+	sessions := listeners.NewQueue(nil, 0)
+	server, ctx := errgroup.WithContext(ctx)
+	server.Go(func() error { return k.host.RPCServer().ServeUplinks(ctx, sessions) })
+	k.maintainAll(ctx, sessions)
+	return server.Wait()
 }
 
-// queues pass the connections that this host has dialed to its RPC server, which accepts them as
-// if from a listener. Each protocol has its own queue.
-type queues map[transport.Proto]*listeners.Queue
-
 // maintainAll runs maintainConnection for each voter in trust.json.
-func (k *Connections) maintainAll(ctx context.Context, opened queues) {
+func (k *Connections) maintainAll(ctx context.Context, sessions *listeners.Queue) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := map[fleet.NodeID]context.CancelFunc{}
@@ -103,7 +98,7 @@ func (k *Connections) maintainAll(ctx context.Context, opened queues) {
 			}
 			voterCtx, stop := context.WithCancel(ctx)
 			running[id] = stop
-			wg.Go(func() { k.maintainConnection(voterCtx, id, opened) })
+			wg.Go(func() { k.maintainConnection(voterCtx, id, sessions) })
 		}
 
 		select {
@@ -118,7 +113,7 @@ func (k *Connections) maintainAll(ctx context.Context, opened queues) {
 }
 
 // maintainConnection maintains the connection to one voter.
-func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID, opened queues) {
+func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID, sessions *listeners.Queue) {
 	pause := time.Duration(0)
 	for {
 		timer := time.NewTimer(pause/2 + rand.N(pause/2+1)) // 50% to 100% of pause
@@ -133,7 +128,7 @@ func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID
 		}
 
 		began := time.Now() // for measuring a duration, so not fleet time
-		if err := k.dialAndServe(ctx, voter, opened); err != nil && ctx.Err() == nil {
+		if err := k.dialAndServe(ctx, voter, sessions); err != nil && ctx.Err() == nil {
 			k.host.Log("reverse").Debug("reverse connection failed", "peer", voter, "err", err)
 		}
 
@@ -146,29 +141,20 @@ func (k *Connections) maintainConnection(ctx context.Context, voter fleet.NodeID
 
 // dial connects to a voter, and starts to serve its calls. It returns the connection, and the means
 // to close it.
-func (k *Connections) dial(ctx context.Context, voter fleet.NodeID, opened queues) (*transport.Conn, io.Closer, error) {
+func (k *Connections) dial(ctx context.Context, voter fleet.NodeID, sessions *listeners.Queue) (*transport.Conn, io.Closer, error) {
 	c, err := k.host.Dial(ctx, transport.Duplex, fleet.RoleAgent, voter, fleet.RoleQuorum)
-	if errors.Is(err, transport.ErrOtherProtocol) { // a voter of an older release
-		c, err = k.host.Dial(ctx, transport.Reverse, fleet.RoleAgent, voter, fleet.RoleQuorum)
-	}
 	if err != nil {
 		return nil, nil, err
 	}
 
 	conn := c.(*transport.Conn)
-	serve := func(session net.Conn) bool { return opened[conn.Proto].Offer(ctx, session) }
-	if conn.Proto == transport.Duplex {
-		return conn, k.host.RPC().UseDuplex(voter, conn, serve), nil
-	}
-	if served := serve(conn); !served {
-		return nil, nil, errors.Join(net.ErrClosed, conn.Close())
-	}
-	return conn, conn, nil
+	serve := func(session net.Conn) bool { return sessions.Offer(ctx, session) }
+	return conn, k.host.RPC().UseDuplex(voter, conn, serve), nil
 }
 
 // dialAndServe opens one connection and returns when it has ended.
-func (k *Connections) dialAndServe(ctx context.Context, voter fleet.NodeID, opened queues) error {
-	conn, closer, err := k.dial(ctx, voter, opened)
+func (k *Connections) dialAndServe(ctx context.Context, voter fleet.NodeID, sessions *listeners.Queue) error {
+	conn, closer, err := k.dial(ctx, voter, sessions)
 
 	// Signal AwaitFirst even after a failure. After a success, the first heartbeat uses this connection.
 	select {

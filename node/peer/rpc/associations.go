@@ -28,7 +28,7 @@ type JobsResponse struct {
 type RunsRequest struct {
 	Name string `msgpack:"n"`
 
-	// History asks for more runs, but without their changes and output. Hosts up to 0.5.0 ignore it.
+	// History asks for more runs, but without their changes and output.
 	History bool `msgpack:"h,omitempty"`
 }
 

@@ -105,7 +105,7 @@ func (c *Client) Uplink(voter fleet.NodeID) Link {
 }
 
 // QuietUplinks adds extra to the interval between pings on all connections to voters, and tells
-// the voters. They must all run release 0.4.0 or later, unless extra is zero.
+// the voters.
 func (c *Client) QuietUplinks(extra time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,9 +8,9 @@ package rpc
 // starts a session when it sees a higher number, and ends it when it gets an empty segment. Both
 // ends discard segments that were still in transit when their session ended.
 //
-// Releases up to 0.4.0 have a single session for the life of the connection. They ignore the
-// number, and always send 0. A voter therefore ends a session only if the host has repeated its
-// number.
+// Hosts up to release 0.4.0 have a single session for the life of the connection, and one that cannot
+// be dialed gets its upgrade in it. They ignore the number, and always send 0. A voter therefore ends
+// a session only if the host has repeated its number.
 
 import (
 	"io"

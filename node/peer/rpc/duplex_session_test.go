@@ -90,23 +90,6 @@ func TestSessions(t *testing.T) {
 			p.callHost(t)
 		}
 	})
-	runSimulated(t, "a voter of release 0.4.0 can call", func(t *testing.T) {
-		c := closing(t, NewClient(nil))
-		hostEnd, voterEnd := net.Pipe()
-		useDuplex(t, c, nodeA, hostEnd)
-		client, err := startHTTP(t.Context(), c.backDuplex, &releasedDuplex{Conn: voterEnd})
-		testcheck.NoError(t, err)
-		defer client.Close()
-
-		pc := &peerConn{target: Agent(nodeB), conn: client}
-		request, err := encodeFrame(&CandidateRequest{})
-		testcheck.NoError(t, err)
-		for range 2 {
-			_, err := c.exchange(t.Context(), pc, c.table[MethodCandidate.Name], request)
-			testcheck.NoError(t, err)
-			pingFor(t, voterEnd, 3*sessionIdle)
-		}
-	})
 }
 
 // pingFor keeps the other end from closing a connection.

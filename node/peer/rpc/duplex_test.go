@@ -61,8 +61,13 @@ func newDuplexPair(t *testing.T) *duplexPair {
 
 // useDuplex runs a host's end of a duplex connection.
 func useDuplex(t *testing.T, c *Client, to fleet.NodeID, conn net.Conn) {
+	serveDuplex(t, hostServer(), c, to, conn)
+}
+
+// serveDuplex is useDuplex with the host's server.
+func serveDuplex(t *testing.T, server *Server, c *Client, to fleet.NodeID, conn net.Conn) {
 	sessions := listeners.NewQueue(nil, 0)
-	serveUntilCleanup(t, hostServer().ServeUplinks, sessions)
+	serveUntilCleanup(t, server.ServeUplinks, sessions)
 	link := c.UseDuplex(to, knownConn{conn, voter}, func(s net.Conn) bool { return sessions.Offer(t.Context(), s) })
 	t.Cleanup(func() { testcheck.NoError(t, link.Close()) })
 }

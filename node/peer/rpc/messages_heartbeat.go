@@ -28,7 +28,7 @@ type HeartbeatRequest struct {
 	// Assignments is the digest of this host's list of associations; nil in releases without them.
 	Assignments *fleet.Digest `msgpack:"as,omitempty"`
 
-	Unpacks bool `msgpack:"z,omitempty"` // the caller supports HeartbeatResponse.PackedView
+	Unpacks bool `msgpack:"z,omitempty"` // without it, a voter of release 0.6.0 sends no HeartbeatResponse.PackedView
 
 	Level uint32 `msgpack:"f,omitempty"` // the highest feature level that the caller supports; 0 before release 0.4.0
 
@@ -81,7 +81,7 @@ type HeartbeatResponse struct {
 	// NextRoot is set while this voter has confirmed the replacement of the root key.
 	NextRoot *fleet.RootKeyConfirmation `msgpack:"nr,omitempty"`
 
-	// Level is the fleet's feature level. Releases before 0.4.0 omit it.
+	// Level is the fleet's feature level.
 	Level uint32 `msgpack:"fl,omitempty"`
 
 	// Quiet is how many seconds the caller may add to the interval between its pings. With Excused,

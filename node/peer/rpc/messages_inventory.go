@@ -52,7 +52,7 @@ type InventoriesRequest struct {
 	Before int64 `msgpack:"h,omitempty"`
 	Offset int64 `msgpack:"o,omitempty"`
 
-	// Newest requests only the sequence number of the newest report. It requires feature level 8.
+	// Newest requests only the sequence number of the newest report.
 	Newest bool `msgpack:"n,omitempty"`
 }
 

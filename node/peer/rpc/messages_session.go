@@ -30,7 +30,7 @@ type RecordRequest struct {
 	Sealed  []byte          `msgpack:"s"`
 
 	// Held asks whether a personal account may keep its processes and groups. They can outlast the
-	// session's command, so the host names the access itself. Voters before 0.6.0 ignore it.
+	// session's command, so the host names the access itself.
 	Held *HeldAccess `msgpack:"h,omitempty"`
 }
 
@@ -63,7 +63,7 @@ type RecordResponse struct {
 
 	Personal *fleet.AccountGrant `msgpack:"p,omitempty"` // the host must compare its digest with the ticket
 
-	// Signer accompanies Personal, from 0.6.0. It changes when a later login continues an expired one.
+	// Signer accompanies Personal. It changes when a later login continues an expired one.
 	Signer *Signer `msgpack:"s,omitempty"`
 }
 

@@ -64,7 +64,7 @@ type DeriveRequest struct {
 	// "TASK REASON" for each task whose reference hosts are unusable.
 	Unlike []string `msgpack:"u,omitempty"`
 
-	// Repeat asks for the unchanged record of Execution, before a change of voters. It requires feature level 8.
+	// Repeat asks for the unchanged record of Execution, before a change of voters.
 	Repeat bool `msgpack:"r,omitempty"`
 }
 

@@ -93,7 +93,7 @@ const maxMissing = 256
 // is empty if the responder knows of none.
 type VouchResponse struct {
 	Missing  string `msgpack:"m,omitempty"`
-	Nonvoter bool   `msgpack:"n,omitempty"` // the responder has no vote; absent up to release 0.4.0
+	Nonvoter bool   `msgpack:"n,omitempty"` // the responder has no vote
 }
 
 // Validate checks the text.

@@ -2,7 +2,8 @@ package rpc
 
 import "fleet/node/fleet"
 
-// PresenceResponse is a voter's heartbeat table. Releases before 0.4.0 know only Rows.
+// PresenceResponse is a voter's heartbeat table. A voter of release 0.6.0 sends Rows instead of
+// Groups until it has applied the fleet's feature level, as it does after a start.
 type PresenceResponse struct {
 	Rows   []PresenceRow   `msgpack:"r,omitempty"`
 	Groups []PresenceGroup `msgpack:"g,omitempty"`
@@ -38,18 +39,6 @@ func (r *PresenceResponse) Grouped() []PresenceGroup {
 		groups = append(groups, PresenceGroup{row, []string{string(row.ID)}, []int64{row.LastSeen}})
 	}
 	return groups
-}
-
-// Ungrouped returns the table in the form that all releases can read.
-func (r *PresenceResponse) Ungrouped() *PresenceResponse {
-	plain := &PresenceResponse{}
-	for _, g := range r.Grouped() {
-		for i, id := range g.IDs {
-			g.Row.ID, g.Row.LastSeen = fleet.NodeID(id), g.LastSeen[i]
-			plain.Rows = append(plain.Rows, g.Row)
-		}
-	}
-	return plain
 }
 
 // Validate checks every row.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,11 +38,11 @@ func newVoterSide(t *testing.T) *voterSide {
 	v.Client = closing(t, NewClient(v.n.dialAs(voter)))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- v.ServeReverse(ctx, v.in, peerOf) }()
+	go func() { done <- v.ServeDuplex(ctx, v.in, NewServer(quiet(), Methods, peerOf)) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("ServeReverse: %v", err)
+			t.Errorf("ServeDuplex: %v", err)
 		}
 	})
 	return v
@@ -55,14 +56,10 @@ func (v *voterSide) opens(t *testing.T) net.Conn {
 	return c
 }
 
-// host serves two methods on conns: Candidate, and InstallQuorum, which never responds.
-func host(t *testing.T, conns ...net.Conn) {
+// host serves the methods of hostServer on a connection to the voter.
+func host(t *testing.T, conn net.Conn) {
 	t.Helper()
-	l := listeners.NewQueue(&net.TCPAddr{}, len(conns))
-	for _, c := range conns {
-		l.Offer(context.Background(), knownConn{c, voter})
-	}
-	serveUntilCleanup(t, hostServer().ServeReverse, l)
+	useDuplex(t, closing(t, NewClient(nil)), nodeA, conn)
 }
 
 func hostServer() *Server {
@@ -159,14 +156,14 @@ func TestReverse(t *testing.T) {
 			t.Errorf("%d dials, want none: the connection is in order", got)
 		}
 	})
-	runSimulated(t, "a half-open one ends within half a minute, on both sides", func(t *testing.T) {
+	runSimulated(t, "a half-open one ends on both sides", func(t *testing.T) {
 		v := newVoterSide(t)
 		var dead atomic.Bool
 		c := &closeNotifier{Conn: v.opens(t), closed: make(chan struct{})}
 		host(t, cutConn{c, &dead})
 		synctest.Wait()
 		dead.Store(true)
-		time.Sleep(pingAfter + pingTimeout + time.Second)
+		time.Sleep(duplexSilence + time.Second)
 		if v.Reach(nodeB).Reverse {
 			t.Error("the voter still believes in it")
 		}
@@ -236,34 +233,34 @@ func TestReverse(t *testing.T) {
 
 // TestHostileReverse gives a voter connections of a host that does not behave.
 func TestHostileReverse(t *testing.T) {
-	for name, speak := range map[string]func(c net.Conn){
-		"silence": func(net.Conn) {},
-		"garbage": func(c net.Conn) { _, _ = c.Write(bytes.Repeat([]byte{0xff}, 4096)) },
-		"a client's side": func(c net.Conn) {
-			_, _ = io.WriteString(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
-		},
-		"HTTP/1": func(c net.Conn) { _, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n") },
-		"no streams": func(c net.Conn) {
-			_, _ = c.Write([]byte("\x00\x00\x06\x04\x00\x00\x00\x00\x00\x00\x03\x00\x00\x00\x00"))
-		},
-		"a huge frame": func(c net.Conn) { _, _ = c.Write([]byte("\xff\xff\xff\x00\x00\x00\x00\x00\x01")) },
-		"a goodbye": func(c net.Conn) {
-			_, _ = c.Write([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x07\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"))
-		},
+	// inSession sends bytes of HTTP/2 in the voter's first session.
+	inSession := func(text string) []byte { return appendSegment(nil, segmentHTTP, 1, []byte(text)) }
+
+	for name, reply := range map[string][]byte{
+		"silence":         nil,
+		"no segment":      bytes.Repeat([]byte{0xff}, 4096),
+		"garbage":         inSession(strings.Repeat("\xff", 4096)),
+		"a client's side": inSession("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"),
+		"HTTP/1":          inSession("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+		"no streams":      inSession("\x00\x00\x06\x04\x00\x00\x00\x00\x00\x00\x03\x00\x00\x00\x00"),
+		"a huge frame":    inSession("\xff\xff\xff\x00\x00\x00\x00\x00\x01"),
+		"a goodbye":       inSession("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x07\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"),
 	} {
 		runSimulated(t, name, func(t *testing.T) {
 			v := newVoterSide(t)
 			c := v.opens(t)
 			told := &closeNotifier{Conn: c, closed: make(chan struct{})}
 			go func() { _, _ = io.Copy(io.Discard, c); close(told.closed) }()
-			speak(c)
+			if reply != nil {
+				time.AfterFunc(time.Second, func() { _, _ = c.Write(reply) }) // once the call has started the session
+			}
 			synctest.Wait()
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			if _, err := candidate(ctx, v.Client); err == nil {
 				t.Error("the call was answered")
 			}
-			time.Sleep(pingAfter + pingTimeout + dialTimeout)
+			time.Sleep(duplexSilence + dialTimeout)
 			select {
 			case <-told.closed:
 			default:
@@ -285,9 +282,7 @@ func TestHostileReverse(t *testing.T) {
 		MethodCandidate.Handle(s, func(context.Context, identity.Peer, *CandidateRequest) (*CandidateResponse, error) {
 			return &CandidateResponse{Candidate: make([]byte, 64<<10)}, nil
 		})
-		l := listeners.NewQueue(&net.TCPAddr{}, 1)
-		l.Offer(context.Background(), knownConn{v.opens(t), voter})
-		serve(t, s, l)
+		serveDuplex(t, s, closing(t, NewClient(nil)), nodeA, v.opens(t))
 		synctest.Wait()
 		if _, err := candidate(t.Context(), v.Client); fleet.KindOf(err) != fleet.TooLarge {
 			t.Errorf("got %v, want too large", err)

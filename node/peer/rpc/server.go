@@ -76,14 +76,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, idleTimeout, pingAfter+time.Second) // later than the client, so that both ends do not ping at once
 }
 
-// ServeReverse is like Serve for connections that this host opened for its peers to call it.
-// They have no idle timeout, and are closed when a ping fails.
-func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, noIdleTimeout, pingAfter)
-}
-
-// ServeUplinks is like ServeReverse, but serves the sessions of Client.UseDuplex, whose
-// connections send their own keepalive pings.
+// ServeUplinks is like Serve for the sessions of Client.UseDuplex. They have no idle timeout, and
+// their connections send their own keepalive pings.
 func (s *Server) ServeUplinks(ctx context.Context, l net.Listener) error {
 	return s.serve(ctx, l, noIdleTimeout, noPings)
 }

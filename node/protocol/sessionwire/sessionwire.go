@@ -69,8 +69,8 @@ type Handshake struct {
 	Parameters fleet.Digest // as in the committed command
 	Account    string       // empty is root
 	Trust      *identity.Trust
-	Framed     bool // offer the framed protocol, which hosts before 0.4.0 ignore
-	ECDSA      bool // ask for an ECDSA host key too, which hosts before 0.6.0 ignore
+	Framed     bool // offer the framed protocol
+	ECDSA      bool // ask for an ECDSA host key too
 
 	Targets [32]byte // the ticket.Root of a command on several hosts; zero if Node is the only one
 }

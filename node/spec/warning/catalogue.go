@@ -243,8 +243,6 @@ var (
 		"import a newer bundle and move the label, or raise the limit: fleet snapshot set {name} --max-age DURATION")
 	SnapshotExpiring = define("SnapshotExpiring", Notice, "A package snapshot is nearly too old",
 		"the hosts that use snapshot {name} become unknown on {date}", "import a newer bundle, and move the label: fleet snapshot label --help")
-	SnapshotIgnored = define("SnapshotIgnored", Problem, "Hosts ignore their package snapshot",
-		"the default snapshot or the label patch-snapshot has no effect on {hosts}: the agent needs an upgrade, and uses its own repositories", "upgrade the agent: fleet upgrade --help")
 	SnapshotMissing = define("SnapshotMissing", Problem, "Hosts name a package snapshot that does not exist",
 		"{hosts} cannot be patched: there is no snapshot or snapshot label {name}", "correct the hosts' label patch-snapshot; see: fleet snapshot ls")
 	Stopped = define("Stopped", Problem, "A lease, role or identity provider does not work",

@@ -34,7 +34,7 @@ type Result struct {
 	DetailSize uint32       `msgpack:"z"`
 	Reason     string       `msgpack:"r"` // human-readable; at most 256 bytes
 
-	// Voters below feature level 8 reject a result that has one of these.
+	// Results that were stored below feature level 8 have neither of these.
 	ReasonCodes []fleet.ReasonCode `msgpack:"rc,omitempty"`
 	PatchRemark *fleet.PatchRemark `msgpack:"pr,omitempty"`
 }
