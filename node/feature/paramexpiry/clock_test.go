@@ -60,7 +60,7 @@ func (v *fakeVoter) Propose(context.Context, entry.Body) (raftfsm.Answer, error)
 // stateWithPolicy returns a state with a parameter that expires on January 20. The voter with the
 // given key can sign its deletion alone.
 func stateWithPolicy(t *testing.T, key identity.PrivateKey) *state.Store {
-	proof := identity.Proof{Fleet: fleet.ID(fleet.RandomID()), Operator: "ann", Operation: "Define", NotAfter: january(2).UnixNano()}
+	proof := identity.Proof{Fleet: "0123456789abcdef0123456789abcdef", Operator: "ann", Operation: "Define", NotAfter: january(2).UnixNano()}
 
 	store := state.New()
 	txn := store.Write()

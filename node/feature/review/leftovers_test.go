@@ -57,7 +57,6 @@ func wantConsequences(t *testing.T, got, want []fleet.Consequence) {
 // of the first, so the preview of her removal must list the others as remaining.
 func TestPreviewSaysWhichProcessesRemain(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
 	rule := fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}, Groups: []string{"sudo"}}
 	w.defineRole("shell", fleet.AccessRole{Rules: []fleet.AccessRule{rule}})
 	w.putOperator(entry.PutOperatorV1{Name: "kim", PublicKey: publicKey("kim"), Roles: []string{"shell"}})

@@ -208,7 +208,6 @@ func TestAccessAgreesWithApply(t *testing.T) {
 // first two can be root, in a review of the present and in one of the past.
 func TestPersonalAccountWithSudoCountsAsRoot(t *testing.T) {
 	w := newWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
 	personal := fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}}
 	sudo := personal
 	sudo.Groups = []string{"sudo"}
@@ -235,7 +234,6 @@ func TestPersonalAccountWithSudoCountsAsRoot(t *testing.T) {
 // her, also after her login has been deleted.
 func TestReviewOfAPersonalAccount(t *testing.T) {
 	w := newTeamWorld(t)
-	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.MaxLevel})
 	w.putRole("web-shell", fleet.AccessRule{Operations: []string{policy.StartSession}, Accounts: []string{fleet.Personal}})
 	w.login("kim", "team", 600)
 	w.login("lee", "team", 600)
