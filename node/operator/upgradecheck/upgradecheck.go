@@ -2,7 +2,7 @@
 //
 // A new feature level can deny work that the voters accept today. They cannot predict that, because
 // they do not know the new rules. The client of the new release does, so it reads the stored work
-// with operations that released voters serve, and applies the checks of its own release.
+// with operations that the previous release serves, and applies the checks of its own release.
 package upgradecheck
 
 import (
@@ -20,7 +20,7 @@ import (
 type Report struct {
 	Stops []Stop `json:"Stops,omitempty"`
 
-	// Changes lists the work that will have another effect, and that older hosts will reject.
+	// Changes lists the work that will have another effect.
 	Changes []Stop `json:"Changes,omitempty"`
 
 	// Each Message names the work that was not checked, followed by a colon and the reason.
@@ -35,6 +35,16 @@ type Stop struct {
 	Remedy string `json:"Remedy"`
 }
 
+// A rule adds to a report the work that its feature level denies or changes, and the work that it
+// cannot judge. It makes the same check as the voters do from that level on.
+type rule struct {
+	level uint32
+	check func(ctx context.Context, api *client.Client, r *Report) error
+}
+
+// rules has the rules of the levels above entry.MinLevel, because no upgrade starts below that.
+var rules []rule
+
 // allWork is the subject of a gap that is not about one definition.
 const allWork = "standing work"
 
@@ -42,7 +52,11 @@ const useNewBinary = "run this command with the new release as the client"
 
 // Run reports what stops when the fleet reaches a feature level, which is 0 if it is unknown. An
 // upgrade must work without this check, so a failure is part of the report.
-func Run(ctx context.Context, api *client.Client, level uint32) (r Report) {
+func Run(ctx context.Context, api *client.Client, level uint32) Report {
+	return run(ctx, api, level, rules)
+}
+
+func run(ctx context.Context, api *client.Client, level uint32, rules []rule) (r Report) {
 	switch {
 	case level == 0:
 		r.addGap(allWork, "this client cannot run the binary, and assumes that it is of the client's own release",
@@ -52,25 +66,23 @@ func Run(ctx context.Context, api *client.Client, level uint32) (r Report) {
 		r.addGap(allWork, "this client is older than the binary, and does not know all of its rules", useNewBinary)
 	}
 
-	if err := r.applyRules(ctx, api, level); err != nil {
+	if err := r.applyRules(ctx, api, level, rules); err != nil {
 		r.addGap(allWork, err.Error(), fleet.HintOf(err))
 	}
 	return r
 }
 
 // applyRules applies the rules that are above the fleet's feature level, up to level.
-func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint32) error {
+func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint32, rules []rule) error {
 	var caller fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &caller); err != nil {
 		return err
 	}
-	current, err := currentLevel(ctx, api, &caller)
-	if err != nil {
-		return err
-	}
 
-	upcoming := slices.DeleteFunc(slices.Clone(rules), func(one rule) bool { return one.level <= current || one.level > level })
-	if len(upcoming) == 0 || current < entry.Level5 { // below that, there is no such work
+	upcoming := slices.DeleteFunc(slices.Clone(rules), func(one rule) bool {
+		return one.level <= caller.FeatureLevel || one.level > level
+	})
+	if len(upcoming) == 0 {
 		return nil
 	}
 
@@ -81,26 +93,12 @@ func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint3
 			WithHint("ask an operator with the role viewer to run this command with --dry-run")
 	}
 
-	work, err := readStandingWork(ctx, api, r)
-	if err != nil {
-		return err
-	}
 	for _, one := range upcoming {
-		one.check(work, r)
+		if err := one.check(ctx, api, r); err != nil {
+			r.addGap(allWork, err.Error(), fleet.HintOf(err))
+		}
 	}
 	return nil
-}
-
-// currentLevel returns the fleet's feature level.
-func currentLevel(ctx context.Context, api *client.Client, caller *fleet.GetCallerIdentityResult) (uint32, error) {
-	if caller.FeatureLevel != 0 {
-		return caller.FeatureLevel, nil
-	}
-
-	// Voters before 0.5.0 have it only in their status.
-	var status fleet.GetStatusResult
-	err := ops.GetStatus.Call(ctx, api, fleet.GetStatusRequest{}, &status)
-	return status.FeatureLevel, err
 }
 
 // addGap records what was not checked, unless that is already listed.
@@ -109,25 +107,4 @@ func (r *Report) addGap(what, reason, remedy string) {
 	if !slices.Contains(r.NotChecked, gap) {
 		r.NotChecked = append(r.NotChecked, gap)
 	}
-}
-
-// addStop records the denial of a command, unless that is already listed.
-func (r *Report) addStop(c *command, denial error, remedy string) {
-	stop := Stop{Type: c.noun, Name: c.name, Reason: c.explain(denial), Remedy: remedy}
-	if !slices.Contains(r.Stops, stop) {
-		r.Stops = append(r.Stops, stop)
-	}
-}
-
-// addChange records that a command will have another effect, unless that is already listed.
-func (r *Report) addChange(c *command, difference error, remedy string) {
-	change := Stop{Type: c.noun, Name: c.name, Reason: c.explain(difference), Remedy: remedy}
-	if !slices.Contains(r.Changes, change) {
-		r.Changes = append(r.Changes, change)
-	}
-}
-
-// addUnchecked records that err prevents the check of a command.
-func (r *Report) addUnchecked(c *command, err error) {
-	r.addGap(c.noun+" "+c.name, c.explain(err), "after the upgrade, check it with: fleet coverage")
 }
