@@ -24,7 +24,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"[", "-f", "x", "]"}, "[ -f x ]", false},
 		{[]string{"grep", "^root$", "F"}, "grep ^root$ F", false},
 
-		// These cases produce the same command line as in 0.2.0.
+		// These cases have words with spaces or shell syntax.
 		{[]string{"rmdir", "/tmp/Tom & Jerry"}, "rmdir /tmp/Tom & Jerry", true},
 		{[]string{"awk", "{print $1}", "F"}, "awk {print $1} F", true},
 		{[]string{"rm", "-f", "/a /b"}, "rm -f '/a /b'", false},
@@ -42,7 +42,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"echo", ">", "a b"}, "echo > 'a b'", true},
 		{[]string{"touch", "a (1)"}, "touch 'a (1)'", false},
 
-		// These cases differ from 0.2.0, whose quoting made the commands fail every time.
+		// In these cases, quoting a word with spaces would make the command fail every time.
 		{[]string{"true", "&&", "uname -s"}, "true && uname -s", true},
 		{[]string{"true;", "/bin/uname -s", "|", "ls /tmp"}, "true; /bin/uname -s | ls /tmp", true},
 		{[]string{"touch", "é b", "&&", "uname -s"}, "touch 'é b' && uname -s", true},

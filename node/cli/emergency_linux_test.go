@@ -38,9 +38,9 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 	if code := w.run(t, args...); code != 3 || !strings.Contains(w.stderr.String(), string(host.ID())) {
 		t.Errorf("root key: exit code %d, want 3 and the host's ID: %s", code, &w.stderr)
 	}
-	// Close the emergency listener to simulate a release without emergency access.
+	// Close the emergency listener, as an agent does when it stops.
 	_ = host.Listener(transport.Emergency).Close()
-	if code := w.run(t, args...); code != cmdenv.ExitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
-		t.Errorf("earlier release: exit code %d: %s", code, &w.stderr)
+	if code := w.run(t, args...); code != cmdenv.ExitSession || !strings.Contains(w.stderr.String(), "is not accepting emergency sessions") {
+		t.Errorf("stopping agent: exit code %d: %s", code, &w.stderr)
 	}
 }

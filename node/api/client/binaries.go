@@ -13,7 +13,7 @@ type Binary struct {
 }
 
 // VoterBinaries counts the voters that run each binary. It connects to all of them, so that each
-// speaks only for itself. Voters that are unreachable, or older than 0.5.0, are not counted.
+// speaks only for itself. Unreachable voters are not counted.
 func (c *Client) VoterBinaries(ctx context.Context) map[Binary]int {
 	c.greetAll(ctx)
 

@@ -99,9 +99,6 @@ func (c *Client) send(ctx context.Context, r request, resp any) error {
 
 	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.sendOnce(ctx, r) })
 	if err != nil {
-		if r.operation == ops.SendCommand.Name {
-			return explainOldVoters(r.body, err)
-		}
 		return err
 	}
 

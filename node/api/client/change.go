@@ -21,8 +21,7 @@ type ChangeGroup struct {
 }
 
 // ApplyChange is like a call of Define for each group, but makes all changes at once or none. It
-// also fails with fleet.Conflict if basis no longer holds. It requires feature level 7, and does
-// not call a Reviewer.
+// also fails with fleet.Conflict if basis no longer holds. It does not call a Reviewer.
 func (c *Client) ApplyChange(ctx context.Context, groups []ChangeGroup, basis fleet.ChangeBasis) error {
 	req, err := c.changeRequest(ctx, groups, basis)
 	if err != nil {

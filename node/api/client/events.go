@@ -30,7 +30,7 @@ type EventBatch struct {
 	Events  []fleet.Event `json:"Events,omitempty"`  // all from one audit line
 	Missing uint64        `json:"Missing,omitempty"` // audit lines that this voter does not have, or cannot confirm
 	Next    uint64        `json:"Next"`              // the audit line at which the stream continues
-	Epoch   uint32        `json:"Epoch,omitempty"`   // in which Next is valid; absent before release 0.4.0
+	Epoch   uint32        `json:"Epoch,omitempty"`   // in which Next is valid
 	End     bool          `json:"End,omitempty"`
 	Error   *ErrorBody    `json:"Error,omitempty"` // ends the stream
 }

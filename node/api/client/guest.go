@@ -22,7 +22,6 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -38,18 +37,17 @@ const (
 	GuestTimeout  = 30 * time.Second // time limit for the voter to handle the call
 )
 
-// UnparsableGuestCall is how every release rejects a GuestCall with an unknown field.
-const UnparsableGuestCall = compat.UnparsableGuestCall
+// UnparsableGuestCall is a voter's error for a GuestCall that it cannot decode.
+const UnparsableGuestCall = "cannot parse the login request"
 
 // GuestCall has Finish, Appoint, or a Challenge that asks for the providers. It is sent as JSON.
 type GuestCall struct {
-	Challenge []byte                    `json:"Challenge,omitempty"`
-	Discover  string                    `json:"Discover,omitempty"` // the provider whose AuthURL is needed
-	Finish    *fleet.FinishLoginRequest `json:"Finish,omitempty"`
+	Challenge []byte                        `json:"Challenge,omitempty"`
+	Discover  string                        `json:"Discover,omitempty"` // the provider whose AuthURL is needed
+	Finish    *fleet.FinishLoginRequest     `json:"Finish,omitempty"`
+	Appoint   *fleet.AppointOperatorRequest `json:"Appoint,omitempty"`
 
-	Appoint *fleet.AppointOperatorRequest `json:"Appoint,omitempty"` // voters before release 0.6.0 reject it
-
-	ClientAddress string `json:"ClientAddress,omitempty"` // as in AddressHeader; voters before release 0.4.0 reject it
+	ClientAddress string `json:"ClientAddress,omitempty"` // as in AddressHeader
 }
 
 // GuestReply answers a GuestCall.
@@ -121,15 +119,8 @@ func (g *Guest) Providers(ctx context.Context, discover string) (offers []fleet.
 // FinishLogin exchanges an OIDC authorization code for a lease.
 func (g *Guest) FinishLogin(ctx context.Context, req *fleet.FinishLoginRequest) (*fleet.FinishLoginResult, error) {
 	result := new(fleet.FinishLoginResult)
-	read := func(r *GuestReply) error { return json.Unmarshal(r.Body, result) }
 	call := GuestCall{Finish: req, ClientAddress: clientaddr.From(ctx)}
-	err := g.call(ctx, call, read)
-
-	// An older voter rejects ClientAddress while parsing, so the code is still unused.
-	e, ok := errors.AsType[*fleet.Error](err)
-	if ok && compat.RejectsGuestCall(e.Message) && call.ClientAddress != "" {
-		err = g.call(ctx, GuestCall{Finish: req}, read)
-	}
+	err := g.call(ctx, call, func(r *GuestReply) error { return json.Unmarshal(r.Body, result) })
 	return result, err
 }
 
@@ -140,9 +131,6 @@ const appointOnHost = "copy the root key to a host, and run there: fleet operato
 // Appoint adds an operator on the authority of the root key.
 func (g *Guest) Appoint(ctx context.Context, req *fleet.AppointOperatorRequest) error {
 	err := g.call(ctx, GuestCall{Appoint: req}, func(*GuestReply) error { return nil })
-	if e, ok := errors.AsType[*fleet.Error](err); ok && compat.RejectsGuestCall(e.Message) {
-		return fleet.Errorf(fleet.Denied, "a login with the root key needs release 0.6.0 on the voters").WithHint(appointOnHost)
-	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -236,7 +224,7 @@ func (g *Guest) learnAddresses(addrs []string) {
 	g.addresses = usableAddresses(slices.Concat(g.addresses, addrs))
 }
 
-// learnTime records the fleet time that a voter reports. It is 0 before release 0.6.0.
+// learnTime records the fleet time that a voter reports.
 func (g *Guest) learnTime(reported int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -292,7 +280,7 @@ func (g *Guest) greetVoter(ctx context.Context, conn *transport.Conn) (*Welcome,
 		return nil, err
 	}
 	if !w.OK {
-		return nil, errors.New("the host's release does not support single sign-on")
+		return nil, errors.New("the host refused the login request")
 	}
 	shown, err := wire.ReadFrame(conn, MaxGuestReply)
 	if err != nil {

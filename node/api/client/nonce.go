@@ -12,7 +12,7 @@ type requestIDKey struct{}
 // WithRequestID makes a change idempotent, even across processes with the same credential. For
 // ProofValid after a change is applied, the same operation with the same ID returns the
 // original response if its request is identical, and otherwise fails with fleet.Conflict.
-// For SendCommand, a leader on 0.4.0 or later does so for as long as it stores the command.
+// For SendCommand, the leader does so for as long as it stores the command.
 func WithRequestID(ctx context.Context, id string) context.Context {
 	return context.WithValue(ctx, requestIDKey{}, id)
 }

@@ -11,7 +11,7 @@ import (
 const packAbove = entry.MaxTargetNodes * len(`"mi-0123456789abcdef0",`)
 
 // EncodeCommand returns a request as Call signs it. A list of hosts is packed only if it
-// is too long for Targets, because older voters cannot read the packed form.
+// is too long for Targets.
 func EncodeCommand(req ssm.SendCommandRequest) (_ []byte, err error) {
 	signed := struct {
 		*ssm.SendCommandRequest

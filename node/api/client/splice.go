@@ -52,10 +52,8 @@ func (l *Local) Splice(ctx context.Context) (net.Conn, error) {
 
 // spliceError explains why the agent did not open a tunnel.
 func (l *Local) spliceError(err error) error {
-	refusal, refused := errors.AsType[*fleet.Error](err)
+	_, refused := errors.AsType[*fleet.Error](err)
 	switch {
-	case refused && refusal.Kind == fleet.NotFound:
-		return fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return fleet.Errorf(fleet.Unavailable, "the agent did not connect to a voter in time")
 	case refused:

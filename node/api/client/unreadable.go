@@ -62,7 +62,7 @@ func firstUnreadable(typ string, versions []fleet.DefinitionView) error {
 // UnsupportedDefinitions returns the stored definitions that belong in a definitions folder, but
 // whose types are newer than this client. It returns at most fleet.MaxNames of each type.
 func (c *Client) UnsupportedDefinitions(ctx context.Context) ([]fleet.UnsupportedDefinition, error) {
-	// Any listing includes them. Every release has documents.
+	// A listing of any type includes them.
 	req := fleet.DescribeDefinitionsRequest{Type: entry.DocumentType, MaxResults: 1}
 
 	var page fleet.DescribeDefinitionsResult

@@ -1,7 +1,7 @@
 package commandcmd
 
-// This file decides what --exclude means for "fleet cp". In other commands, and for cp in release
-// 0.3.0, it names hosts. Users of rsync expect it to name files. Each value is judged in two steps:
+// This file decides what --exclude means for "fleet cp". In other commands, it names hosts.
+// Users of rsync expect it to name files. Each value is judged in two steps:
 //
 //  1. Before connecting, splitExclude takes it as hosts, unless it looks like a file pattern.
 //  2. A pattern such as "*.prod" could still mean hosts, so assignExclude compares it with their names.

@@ -308,12 +308,6 @@ func notifyTest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func notifyRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	// The list is not needed. If the voter is too old to support notifications, this request fails
-	// with the advice to upgrade it.
-	if _, err := api.Notifications(c.Context, allNotifications); err != nil {
-		return err
-	}
-
 	// Names that were already deleted get a note, even if another name fails.
 	alreadyDeleted, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())
 	for _, notFound := range alreadyDeleted {

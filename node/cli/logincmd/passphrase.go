@@ -21,7 +21,6 @@ The key stays the same, and no host is contacted. Copies of the file are not cha
 
 You are prompted for the current and the new passphrase, or they are read from the
 files named by ` + cmdenv.CredentialPassphraseFile + ` and ` + newPassphraseFile + `.
-Releases before 0.4.0 cannot read a credential that has a passphrase.
 
 Examples:
   fleet context passphrase

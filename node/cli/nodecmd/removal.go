@@ -75,7 +75,7 @@ func NodeRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	env.Notes([]string{
-		"a removed host cancels its commands within a minute; if it is offline or older than 0.6.0, they keep running",
+		"a removed host cancels its commands within a minute; if it is offline, they keep running",
 		"the accounts, keys and files that fleet created there remain, and its agent keeps running; remove that with: fleet unenroll HOST",
 	})
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})

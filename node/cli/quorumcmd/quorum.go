@@ -76,9 +76,7 @@ Example:
 			env.Leaf(&cli.Command{
 				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
 				Description: `Renew the certificates of the named voters, or of all. Keys and trust.json do not
-change. You need this once if a release before 0.5.0 issued them: hosts and clients
-of those releases reject them after 400 days. "fleet quorum ls" shows the dates, and
-"fleet status" warns 60 days before. New certificates last 50 years.
+change. "fleet quorum ls" shows when they expire. New certificates last 50 years.
 
 If the voters reject each other's certificates, there is no quorum. On each voter,
 stop the agent, renew with --here, and start it again ("systemctl start fleet").

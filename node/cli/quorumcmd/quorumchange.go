@@ -50,7 +50,6 @@ func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *voter
 	votersChange := len(plan.Removed) > 0 || len(plan.Voters) != len(r.Trust.Voters)
 	if votersChange {
 		warnOfOldTokens(c.Context, env, r.API)
-		warnOfRunsAtRisk(c.Context, env, r, plan)
 	}
 	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err

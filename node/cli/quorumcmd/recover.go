@@ -99,13 +99,7 @@ func warnOfClock(env *cmdenv.Env, lastChange time.Time) {
 
 // confirmRecovery asks whether to continue. It sets r.AutomationPaused if the flag or the answer
 // asks for that.
-func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrollment.Recoverable, question string) error {
-	if file.Succession != nil {
-		env.WarningLines([]fleet.Warning{{
-			Message: "the root key has changed, so hosts that run a release before 0.4.0 cannot accept the new quorum and will receive no commands",
-			Remedy:  "install 0.4.0 on those hosts manually; they do not need to join again",
-		}})
-	}
+func confirmRecovery(env *cmdenv.Env, c *cli.Context, r *enrollment.Recoverable, question string) error {
 	warnUnproven(env, r.Unproven)
 	warnOfClock(env, r.Written)
 	if runtime.GOOS != "linux" {
@@ -176,7 +170,7 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 			if r.TimeReset != nil {
 				showTimeReset(env, r.TimeReset)
 			}
-			return confirmRecovery(env, c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+			return confirmRecovery(env, c, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
@@ -197,8 +191,7 @@ func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *i
 	}
 
 	return env.Print(c, cmdenv.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, env.Wording("%s votes alone, in epoch %d, trust version %d\n",
-			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"),
+		fmt.Fprintf(w, "%s is now the only voter, in epoch %d, with revision %d of the voter list\n",
 			display.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
 		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", display.EscapeCell(file.Path))

@@ -7,7 +7,6 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/fleet"
 	"fleet/raftfsm"
 )
 
@@ -18,9 +17,8 @@ func showTimeReset(env *cmdenv.Env, reset *raftfsm.TimeResetEffects) {
 			fmt.Fprintf(env.Err, "%-18s %s\n", label, display.EscapeCell(text))
 		}
 	}
-	from := reset.From.Format(time.RFC3339)
 
-	row("fleet time", "goes back from "+from+" to "+reset.To.Format(time.RFC3339))
+	row("fleet time", "goes back from "+reset.From.Format(time.RFC3339)+" to "+reset.To.Format(time.RFC3339))
 	row("leases that end", joinNames(reset.Leases))
 	row("tokens that end", joinNames(reset.Activations))
 	row("silences that end", joinNames(reset.Silences))
@@ -36,11 +34,6 @@ func showTimeReset(env *cmdenv.Env, reset *raftfsm.TimeResetEffects) {
 			display.Count(reset.Commands, "command"), display.Count(reset.WindowRuns, "window run")))
 	}
 	row("check dates in", joinNames(reset.Definitions))
-
-	env.WarningLines([]fleet.Warning{{
-		Message: "after the reset, clients before 0.6.0 can read but make no changes until " + from,
-		Remedy:  "upgrade them, including consoles and gateways",
-	}})
 }
 
 func joinNames[T ~string](names []T) string {

@@ -123,7 +123,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 	o.Confirm = func(r *enrollment.Recoverable) error {
 		showRestorable(env, r, b)
 		question := fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet)
-		return confirmRecovery(env, c, o.File, r, question)
+		return confirmRecovery(env, c, r, question)
 	}
 	done, err := enrollment.RestoreFleet(c.Context, o)
 	if err != nil {
@@ -282,7 +282,7 @@ func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}})
 	if len(plan.Unknown) > 0 {
-		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
+		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts did not respond"
 		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
 	if printErr != nil {

@@ -197,18 +197,10 @@ func newRootPassphrase(env *cmdenv.Env, wanted bool) func(create bool) ([]byte, 
 }
 
 func confirmRootChange(env *cmdenv.Env, c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
-	if len(impact.TooOld) > 0 {
-		env.WarningLines([]fleet.Warning{{
-			Message: "too old to accept a new root key: " + nodeset.Fold(impact.TooOld) +
-				"; these hosts keep running commands, but accept only the first root key, " +
-				"and cannot follow a later restore or change of voters",
-			Remedy: "upgrade them, before or after this change: fleet upgrade --help",
-		}})
-	}
 	if len(impact.Offline) > 0 {
 		env.WarningLines([]fleet.Warning{{
 			Message: "offline: " + nodeset.Fold(impact.Offline) +
-				"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later",
+				"; these hosts accept the old key until they reconnect, and then switch to the new one",
 		}})
 	}
 	if impact.Activations > 0 {
@@ -217,7 +209,6 @@ func confirmRootChange(env *cmdenv.Env, c *cli.Context, api *client.Client, impa
 			Remedy:  "afterwards, create new ones: fleet activation create",
 		}})
 	}
-	env.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
 
 	if cmdenv.Opt.DryRun.Get(c) {
 		env.Say("dry run: the root key can be rotated; nothing was changed")

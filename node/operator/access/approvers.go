@@ -107,7 +107,7 @@ func signOnApprovers(ctx context.Context, api *client.Client) (roles, suffixes [
 	return roles, suffixes
 }
 
-// providers yields the identity providers that the caller can read. Older voters have none.
+// providers yields the identity providers that the caller can read.
 func providers(ctx context.Context, api *client.Client) iter.Seq2[string, *fleet.IdentityProvider] {
 	return func(yield func(string, *fleet.IdentityProvider) bool) {
 		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.ProviderType, Contents: true})

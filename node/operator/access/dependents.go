@@ -70,22 +70,14 @@ func replaceLeaseCommand(approvedRole string) string {
 
 // Dependents lists what stops working when an operator is removed.
 func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName) ([]Dependent, error) {
-	// The usual remedy is to hand the object to a service account.
-	keep := "to keep it"
-	owner := "SERVICE-ACCOUNT"
-
 	var found fleet.DescribeDependentsResult
 	err := ops.DescribeDependents.Call(ctx, api, fleet.DescribeDependentsRequest{Name: string(name)}, &found)
-	if fleet.KindOf(err) == fleet.NotFound {
-		// Either the operator is unknown, which listSignedObjects reports, or the voters are too old
-		// for this operation. With those, only the signer can own an object, so suggest the caller.
-		keep = "to take it over afterwards"
-		owner = string(api.Operator())
-		found.Dependents, err = listSignedObjects(ctx, api, name)
-	}
 	if err != nil {
-		return nil, err
+		return nil, explainLease(ctx, api, name, err)
 	}
+
+	// The usual remedy is to hand the object to a service account.
+	const owner = "SERVICE-ACCOUNT"
 
 	var all []Dependent
 	approvedRoles := sync.OnceValue(func() map[string]string { return approvedLeaseRoles(ctx, api) })
@@ -93,17 +85,17 @@ func Dependents(ctx context.Context, api *client.Client, name fleet.OperatorName
 		one := Dependent{Operator: name, Dependent: d}
 		switch d.Type {
 		case typeGrant:
-			one.Remedy = keep + ": fleet param grant put " + d.Name + " --owner " + owner
+			one.Remedy = "to keep it: fleet param grant put " + d.Name + " --owner " + owner
 		case typeWindow:
-			one.Remedy = keep + ": " + changeWindowOwner(d.Name, owner)
+			one.Remedy = "to keep it: " + changeWindowOwner(d.Name, owner)
 		case typeRunbook:
-			one.Remedy = keep + ": fleet runbook put " + d.Name + " --owner " + owner
+			one.Remedy = "to keep it: fleet runbook put " + d.Name + " --owner " + owner
 		case typeAssociation:
-			one.Remedy = keep + ": fleet state put " + d.Name + " --owner " + owner
+			one.Remedy = "to keep it: fleet state put " + d.Name + " --owner " + owner
 		case typeNotification:
-			one.Remedy = keep + ": fleet notify put " + d.Name + " --owner " + owner
+			one.Remedy = "to keep it: fleet notify put " + d.Name + " --owner " + owner
 		case typeSchedule:
-			one.Remedy = keep + ": fleet backup schedule put " + d.Name + " --owner " + owner
+			one.Remedy = "to keep it: fleet backup schedule put " + d.Name + " --owner " + owner
 		case typeLease:
 			one.Remedy = "to replace it: " + replaceLeaseCommand(approvedRoles()[d.Name])
 		case typeLogin:
@@ -140,38 +132,4 @@ func ProviderProblem(ctx context.Context, api *client.Client, name string) (stri
 		}
 	}
 	return "", err
-}
-
-// listSignedObjects lists the objects that an operator signed. It is the fallback for older voters that
-// lack DescribeDependents; there, an object's signer is always its owner.
-func listSignedObjects(ctx context.Context, api *client.Client, name fleet.OperatorName) (all []fleet.Dependent, _ error) {
-	if _, err := findOperator(ctx, api, string(name)); err != nil {
-		return nil, explainLease(ctx, api, name, err)
-	}
-
-	grants, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType})
-	if err != nil {
-		return nil, err
-	}
-	for _, g := range grants.Definitions {
-		if g.Operator == name {
-			all = append(all, fleet.Dependent{Type: typeGrant, Name: g.Name})
-		}
-	}
-
-	var schedules fleet.DescribeBackupSchedulesResult
-	if err := ops.DescribeBackupSchedules.Call(ctx, api, fleet.DescribeBackupSchedulesRequest{}, &schedules); err != nil {
-		return nil, err
-	}
-	for _, s := range schedules.Schedules {
-		if s.Operator == name {
-			all = append(all, fleet.Dependent{Type: typeSchedule, Name: string(s.Name)})
-		}
-	}
-
-	activations, err := UsableActivations(ctx, api, name)
-	for _, a := range activations {
-		all = append(all, fleet.Dependent{Type: typeActivation, Name: a.ActivationId})
-	}
-	return all, err
 }

@@ -7,7 +7,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // MayUsePatchOwner reports whether the voters would let the caller give a window to policy.PatchOwner.
@@ -22,8 +21,6 @@ func MayUsePatchOwner(ctx context.Context, api *client.Client) (bool, error) {
 		return false, nil
 	}
 	patching := policy.OfRules(policy.BuiltIn(policy.Patcher).Rules)
-	if _, lacks := may.Lacks(patching); lacks {
-		return false, nil
-	}
-	return who.FeatureLevel >= entry.Level7, nil
+	_, lacks := may.Lacks(patching)
+	return !lacks, nil
 }

@@ -36,10 +36,6 @@ func WhoDuring(ctx context.Context, api *client.Client, req fleet.ListPastAccess
 	for _, batch := range hostBatches(req.Nodes) {
 		req.Nodes = batch
 		result, err := api.ListPastAccess(ctx, req, each)
-		if fleet.UnknownOperation.In(err) {
-			return nil, fleet.Errorf(fleet.Unavailable, "the voters cannot review past access yet").
-				WithHint("upgrade them: fleet upgrade --help")
-		}
 		if err != nil {
 			return nil, err
 		}

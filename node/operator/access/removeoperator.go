@@ -86,8 +86,8 @@ func Remove(ctx context.Context, api *client.Client, names []fleet.OperatorName,
 	return nil
 }
 
-// revokeActivations revokes a removed operator's activations that have uses and time left. Below
-// feature level 8, some of them would keep working otherwise.
+// revokeActivations revokes a removed operator's activations that have uses and time left. The
+// removal has already stopped them, so a caller who may not revoke them gets only a note.
 func revokeActivations(ctx context.Context, api *client.Client, name fleet.OperatorName, note func(string)) error {
 	all, err := Activations(ctx, api)
 	if err != nil {
@@ -104,11 +104,6 @@ func revokeActivations(ctx context.Context, api *client.Client, name fleet.Opera
 		err := RevokeActivation(ctx, api, a.ActivationId)
 		if fleet.KindOf(err) == fleet.Denied && stopped {
 			note(fmt.Sprintf("activation %s no longer works", a.ActivationId))
-			continue
-		}
-		if fleet.KindOf(err) == fleet.Denied && api.Limited() {
-			note(fmt.Sprintf("you may not revoke activation %s: it has stopped working if %s created it with a role; otherwise ask an administrator to run: fleet activation rm %[1]s",
-				a.ActivationId, name))
 			continue
 		}
 		if err != nil && fleet.KindOf(err) != fleet.NotFound {
@@ -137,9 +132,6 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 	}
 	page := func(p *ssm.ListCommandsResult) ([]ssm.Command, string) { return p.Commands, p.NextToken }
 	open, err := operator.List(ctx, api, ops.ListCommands, &req, &req.NextToken, page)
-	if run.UseOperatorFilter(&req, err) { // an older voter rejected the filter, and req now has another
-		open, err = operator.List(ctx, api, ops.ListCommands, &req, &req.NextToken, page)
-	}
 	if err != nil { // the removal itself succeeded
 		return []fleet.Warning{{Message: fmt.Sprintf("cannot check whether commands from %s are still running: %v", name, err)}}
 	}

@@ -49,27 +49,11 @@ func builtInRole(name string) (*Role, error) {
 	return role, nil
 }
 
-// RolesUnsupported explains the NotFound error with which older voters answer a
-// request to list roles. It returns other errors unchanged.
-func RolesUnsupported(err error) error {
-	if fleet.KindOf(err) != fleet.NotFound {
-		return err
-	}
-	return fleet.Errorf(fleet.Unavailable, "the voters do not support roles yet").WithHint("upgrade them: fleet upgrade --help")
-}
-
-// requireRoles fails if the voters do not support roles. A missing role is not an error here.
-func requireRoles(ctx context.Context, api *client.Client, name string) error {
-	const withContents = false
-	_, err := definitions.Newest(ctx, api, fleet.RoleType, withContents, name)
-	return RolesUnsupported(err)
-}
-
 // Roles returns the built-in roles, followed by the stored ones that the caller can read.
 func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
 	stored, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.RoleType, Contents: true})
 	if err != nil {
-		return nil, RolesUnsupported(err)
+		return nil, err
 	}
 
 	readable, err := definitions.Readable(ctx, fleet.RoleType, stored.Definitions)
@@ -99,7 +83,7 @@ func Roles(ctx context.Context, api *client.Client) ([]*Role, error) {
 func RoleNames(ctx context.Context, api *client.Client) ([]string, error) {
 	stored, err := definitions.List(ctx, api, fleet.RoleType)
 	if err != nil {
-		return nil, RolesUnsupported(err)
+		return nil, err
 	}
 	return slices.Concat(policy.BuiltInNames(), definitions.Names(stored)), nil
 }
@@ -110,10 +94,6 @@ func FindRole(ctx context.Context, api *client.Client, reference string) (*Role,
 		return builtInRole(name)
 	}
 
-	name, _ := fleet.CutSelector(reference)
-	if err := requireRoles(ctx, api, name); err != nil {
-		return nil, err
-	}
 	v, err := definitions.Find(ctx, api, fleet.RoleType, reference)
 	if err != nil {
 		return nil, err
@@ -136,9 +116,6 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 	ifVersion *uint32) (none definitions.PutResult, _ error) {
 	content := policy.Encode(role)
 	if _, err := policy.Parse(name, content); err != nil {
-		return none, err
-	}
-	if err := requireRoles(ctx, api, name); err != nil {
 		return none, err
 	}
 

@@ -20,10 +20,6 @@ func Who(ctx context.Context, api *client.Client, ids []string, account string) 
 		req := fleet.DescribeHostAccessRequest{Nodes: batch, Account: account}
 		rows, err := operator.List(ctx, api, ops.DescribeHostAccess, &req, &req.NextToken,
 			func(p *fleet.DescribeHostAccessResult) ([]fleet.HostAccess, string) { return p.Access, p.NextToken })
-		if fleet.UnknownOperation.In(err) {
-			return nil, fleet.Errorf(fleet.Unavailable, "the voters cannot list access yet").
-				WithHint("upgrade them: fleet upgrade --help")
-		}
 		if err != nil {
 			return nil, err
 		}

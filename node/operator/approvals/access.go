@@ -21,7 +21,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator/access"
 	"fleet/node/operator/credentials"
-	"fleet/raftfsm/entry"
 )
 
 // allExecutions is the limit with which client.Executions reads every page.
@@ -179,8 +178,7 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 // An activeRequest is an access request that is pending, or whose lease can be used.
 type activeRequest struct {
 	id         string
-	lease      *fleet.LeaseView // nil while the request is pending
-	endCommand string           // how the user can withdraw the request or end the lease
+	endCommand string // how the user can withdraw the request or end the lease
 }
 
 // findActiveRequest returns the caller's request for a lease. It returns nil if the lease is
@@ -203,7 +201,7 @@ func findActiveRequest(ctx context.Context, api *client.Client, name string) (*a
 		if lease.Status == fleet.LeaseSuspended {
 			return nil, nil
 		}
-		return &activeRequest{id: lease.Request, lease: lease, endCommand: "fleet lease rm " + name}, nil
+		return &activeRequest{id: lease.Request, endCommand: "fleet lease rm " + name}, nil
 	}
 
 	for _, r := range requests {
@@ -228,28 +226,17 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 	if err != nil && !gone {
 		return "", err
 	}
-	if gone || !t.match(request, active.lease) {
+	if gone || !t.match(request) {
 		return "", fleet.Errorf(fleet.Conflict, "%s has the key of request %.8s, which has another reason or duration", path, active.id).
 			WithHint("use --new FILE for a second lease, or end the first with: %s", active.endCommand)
 	}
 	return active.id, nil
 }
 
-// match reports whether a request has t's reason and duration. granted is its lease, or nil.
-func (t Terms) match(r *Request, granted *fleet.LeaseView) bool {
+// match reports whether a request has t's reason and duration.
+func (t Terms) match(r *Request) bool {
 	// The lease can end early, with its requester's login, so compare the duration that was asked for.
 	duration := time.Duration(r.Execution.Seconds) * time.Second
-
-	// Voters before 0.5.0 show that only for a pending request. After approval, it has to be inferred
-	// from the lifetime of the lease.
-	var shortfall time.Duration
-	if duration == 0 && granted != nil {
-		// That lifetime can be a little shorter. The lease's end is a whole second, and is chosen up
-		// to entry.DerivedLife before the lease is committed. Tolerate at most 5% for that delay, so
-		// that short durations can still be told apart.
-		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20)
-		duration = time.Duration(granted.Until.Nanos() - granted.Created.Nanos())
-	}
 	if r.Subject != nil && r.Subject.Lease != nil {
 		duration = time.Duration(r.Subject.Lease.Seconds) * time.Second
 	}
@@ -257,7 +244,7 @@ func (t Terms) match(r *Request, granted *fleet.LeaseView) bool {
 	// A request that the voters have not started yet shows neither its reason nor its duration.
 	approval := r.Execution.Approval
 	sameReason := approval == nil || approval.Message == t.Reason
-	inRange := duration >= t.Duration-shortfall && duration < t.Duration+time.Second
+	inRange := duration >= t.Duration && duration < t.Duration+time.Second
 	sameDuration := duration == 0 || inRange
 	return sameReason && sameDuration
 }

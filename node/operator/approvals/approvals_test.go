@@ -57,18 +57,16 @@ func TestLeaseNameIsValid(t *testing.T) {
 	}
 }
 
-// Eight hours were approved, but the lease ends with the requester's login after one. Only the same
-// request may find that lease.
-func TestRepeatedRequestMatchesALeaseThatWasCutShort(t *testing.T) {
+// Only a request with the same reason and duration may find an approved lease.
+func TestRepeatedRequestMatchesOnlyTheSameTerms(t *testing.T) {
 	approved := &Request{Execution: fleet.ExecutionView{Seconds: 8 * 3600, Approval: &fleet.ApprovalView{Message: "restore"}}}
-	lease := &fleet.LeaseView{Created: 1000, Until: 1000 + 3600}
 
 	for terms, want := range map[Terms]bool{
 		{Reason: "restore", Duration: 8 * time.Hour}: true,
 		{Reason: "restore", Duration: time.Hour}:     false,
 		{Reason: "other", Duration: 8 * time.Hour}:   false,
 	} {
-		if got := terms.match(approved, lease); got != want {
+		if got := terms.match(approved); got != want {
 			t.Errorf("%+v matches: %t, want %t", terms, got, want)
 		}
 	}

@@ -32,7 +32,6 @@ func Misspellings(ctx context.Context, api *client.Client, req *fleet.ListAuditR
 }
 
 // PersonNotes explains an empty result of a filter by person, with the full name that may have been meant.
-// Voters before 0.5.0 match only full names.
 func PersonNotes(ctx context.Context, api *client.Client, typed []string) []string {
 	if len(typed) == 0 {
 		return nil

@@ -130,7 +130,7 @@ func signalSentence(r *fleet.AuditRecord, earlier Requests) string {
 	return actor(r) + " answered " + asked
 }
 
-// signalAttempt describes a signal that did not succeed. Voters before 0.6.0 record only its target.
+// signalAttempt describes a signal that did not succeed. A line stored before 0.6.0 has only its target.
 func signalAttempt(r *fleet.AuditRecord) string {
 	target := word(shortTarget(r))
 	named := func(noun string) string {

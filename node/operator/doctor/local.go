@@ -148,8 +148,7 @@ func (e *examination) checkContainment() {
 	case !e.Running && e.denied:
 		e.add("commands", Skipped, "this user has no permission to query the agent", "")
 	case !e.Running:
-		// Released scripts match "does not run".
-		e.add("commands", Skipped, "cannot check process containment (control groups) while the agent does not run", "")
+		e.add("commands", Skipped, "cannot check process containment (control groups) because the agent is not running", "")
 	case strings.HasPrefix(e.Containment, "process group only"):
 		e.add("commands", Warning, "contained by a "+e.Containment,
 			"without control groups, child processes can keep running after a command is stopped; see docs/reference/document.md")

@@ -18,7 +18,6 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
-	"fleet/node/spec/warning"
 	"fleet/node/transport"
 )
 
@@ -72,7 +71,6 @@ func (r *remote) examine(ctx context.Context) {
 	} else {
 		r.answer = answer
 		r.reportProbe(answer)
-		r.reportCertificate(answer)
 	}
 	if r.e.client {
 		return // a client machine needs only outbound TCP
@@ -188,21 +186,6 @@ func (r *remote) reportProbe(a *enrollment.ProbeResult) {
 	} else {
 		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}
-}
-
-// reportCertificate warns about a voter whose certificate older releases reject. The certificate
-// must have expired by both clocks, so that one wrong clock does not cause this finding.
-func (r *remote) reportCertificate(a *enrollment.ProbeResult) {
-	here := r.e.Now()
-	there := here.Add(a.Offset)
-	expired := here.After(a.NotAfter) && there.After(a.NotAfter)
-	if a.Role != fleet.RoleQuorum || !expired {
-		return
-	}
-
-	w := warning.QuorumCertificateExpired.With(cmp.Or(r.e.names[a.Node], r.addr))
-	r.add("certificate", Warning, w.Message, w.Remedy)
-	r.outOfDate = true
 }
 
 // reportCallBack adds a finding on whether the remote host could connect back to this one.

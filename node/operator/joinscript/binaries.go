@@ -23,12 +23,7 @@ func ChooseBinaries(ctx context.Context, api *client.Client, files []string) (Bi
 	if err != nil {
 		return nil, err
 	}
-	votes := api.VoterBinaries(ctx)
-	if len(votes) == 0 {
-		return nil, fleet.Errorf(fleet.Conflict, "a join script requires voters that run 0.5.0 or later").
-			WithHint("upgrade them, or install fleet on the host and join with a token")
-	}
-	binaries := trustedBinaries(votes, trust.K, ownDigest())
+	binaries := trustedBinaries(api.VoterBinaries(ctx), trust.K, ownDigest())
 
 	for _, path := range files {
 		file, err := inspectFile(ctx, api, path)

@@ -199,9 +199,5 @@ func ReportRefusal(ctx context.Context, api *client.Client, req *PasswordRequest
 		report.Reason = why.Error()
 	}
 
-	err := ops.ReportRefusedLogin.Call(ctx, api, report, nil)
-	if fleet.KindOf(err) == fleet.NotFound {
-		return nil // a voter before 0.5.0 lacks the operation
-	}
-	return err
+	return ops.ReportRefusedLogin.Call(ctx, api, report, nil)
 }

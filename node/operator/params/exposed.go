@@ -142,8 +142,7 @@ func hasExposedValue(ctx context.Context, api *client.Client, v *fleet.Definitio
 		return true, nil
 	}
 
-	// The voter compares the plaintexts. One on 0.4.0 rejects this request, because it can only
-	// compare a secret with a digest that the caller supplies.
+	// The voter compares the plaintexts.
 	var result fleet.CompareSecretResult
 	err := ops.CompareSecret.Call(ctx, api, fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, WithExposed: true}, &result)
 	if err == nil && !result.Compared {

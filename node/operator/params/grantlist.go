@@ -6,10 +6,8 @@ package params
 // the operator who last stored it.
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -18,8 +16,6 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
-	"fleet/node/trust/authz"
-	"fleet/node/trust/ops"
 )
 
 // Access is the current effect of a grant for one of its readers.
@@ -29,9 +25,9 @@ type Access struct {
 	Gives  string // the number of parameters and hosts, or why there is no access
 }
 
-// Grants returns all grants and their effect at the given time.
-func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
-	all, err := describeGrants(ctx, api, now)
+// Grants returns all grants and their current effect.
+func Grants(ctx context.Context, api *client.Client, _ time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
+	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -65,38 +61,6 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 		}
 	}
 	return all, access, nil
-}
-
-// describeGrants returns all grants with their status. For older voters that do not report the
-// status, it is derived from the signer's permissions, which suffices because those voters
-// support neither roles nor service accounts.
-func describeGrants(ctx context.Context, api *client.Client, now time.Time) (*fleet.DescribeDefinitionsResult, error) {
-	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
-	if err != nil {
-		return all, err
-	}
-	lacksStatus := func(v fleet.DefinitionView) bool { return v.GrantStatus == "" }
-	if !slices.ContainsFunc(all.Definitions, lacksStatus) {
-		return all, nil
-	}
-
-	var operators fleet.DescribeOperatorsResult
-	if err := ops.DescribeOperators.Call(ctx, api, fleet.DescribeOperatorsRequest{}, &operators); err != nil {
-		return nil, err
-	}
-	status := map[fleet.OperatorName]string{}
-	for _, o := range operators.Operators {
-		current := o.Until == 0 || o.Until.Nanos() > now.UnixNano()
-		if current && authz.Allowed(fleet.Operator{Name: o.Name, May: o.May}, "GetSecrets") == nil {
-			status[o.Name] = fleet.GrantActive
-		}
-	}
-
-	for i := range all.Definitions {
-		v := &all.Definitions[i]
-		v.GrantStatus = cmp.Or(v.GrantStatus, status[v.Operator], fleet.GrantDormant)
-	}
-	return all, nil
 }
 
 // describeAccess describes what a grant for a path currently lets one reader read. allHosts is

@@ -95,9 +95,6 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 		if err == nil {
 			return definitions.PutResult{Name: name, Version: done[0].Version}, nil
 		}
-		if tooOld := oldLeaderError(change, err); tooOld != nil {
-			return definitions.PutResult{}, tooOld
-		}
 		changedConcurrently := fleet.KindOf(err) == fleet.Conflict
 		if !changedConcurrently || try >= definitions.MaxTries {
 			return definitions.PutResult{}, err
@@ -130,20 +127,6 @@ func planGrantChange(ctx context.Context, api *client.Client, name string, reade
 	differs := !bytes.Equal(before, after) || nextOwner != ownerOf(&stored)
 	needed = differs || stored.GrantStatus == fleet.GrantDormant
 	return change, needed, nil
-}
-
-// oldLeaderError explains a rejection that is due to the leader's release. It returns nil for any other.
-func oldLeaderError(change client.Change, rejection error) error {
-	setsOwner := change.Attributes != nil
-	switch {
-	case fleet.GrantNeedsPath.In(rejection):
-		return fleet.Errorf(fleet.Conflict, "the leader runs a release that cannot grant names without a leading /").
-			WithHint("upgrade the voters, then repeat the command")
-	case setsOwner && fleet.OwnersUnsupported.In(rejection):
-		return fleet.Errorf(fleet.Conflict, "the leader runs a release that does not support owners").
-			WithHint("upgrade the voters, then repeat the command")
-	}
-	return nil
 }
 
 // withReader returns the encoded grant before and after reader replaces any other for the same

@@ -96,16 +96,7 @@ func HasValue(ctx context.Context, api *client.Client, v *fleet.DefinitionView, 
 	var result fleet.CompareSecretResult
 	req := fleet.CompareSecretRequest{Name: v.Name, Version: v.Version, SHA256: fleet.Sum(value).String()}
 	err := ops.CompareSecret.Call(ctx, api, req, &result)
-	if !fleet.UnknownOperation.In(err) {
-		return result.Equal, err
-	}
-
-	// The voter is too old to compare secrets, so fetch the plaintext instead.
-	plaintexts, err := api.Secrets(ctx, []string{fmt.Sprintf("%s:%d", v.Name, v.Version)})
-	if err != nil {
-		return false, err
-	}
-	return plaintexts[0] == string(value), nil
+	return result.Equal, err
 }
 
 // PutSecretAttributes stores a secret with another description and pattern, and the value of

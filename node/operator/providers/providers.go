@@ -27,20 +27,11 @@ type View struct {
 	Stopped      string   `json:"Stopped,omitempty"` // why logins fail; only Find sets it
 }
 
-// withUpgradeHint converts the NotFound error from voters without identity providers into an upgrade hint.
-func withUpgradeHint(err error) error {
-	if fleet.KindOf(err) == fleet.NotFound {
-		return fleet.Errorf(fleet.Unavailable, "the voters do not support identity providers yet").
-			WithHint("upgrade them: fleet upgrade --help")
-	}
-	return err
-}
-
 // List returns the named providers that exist, or without names all that the caller can read.
 func List(ctx context.Context, api *client.Client, names ...string) ([]View, error) {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.ProviderType, Names: names, Contents: true})
 	if err != nil {
-		return nil, withUpgradeHint(err)
+		return nil, err
 	}
 
 	all := []View{}

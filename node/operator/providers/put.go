@@ -75,7 +75,7 @@ func Put(ctx context.Context, api *client.Client, name string,
 	const withContents = true
 	newest, err := definitions.Newest(ctx, api, fleet.ProviderType, withContents, name)
 	if err != nil {
-		return none, nil, withUpgradeHint(err)
+		return none, nil, err
 	}
 	if err := CheckSecret(ctx, api, p); err != nil {
 		return none, nil, err

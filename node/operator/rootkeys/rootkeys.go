@@ -38,8 +38,7 @@ func Describe(ctx context.Context, api *client.Client) (*fleet.DescribeRootKeyRe
 
 // Impact lists what a change of the root key affects.
 type Impact struct {
-	TooOld      []string // hosts whose release cannot accept a new root key
-	Offline     []string // other hosts that are not online
+	Offline     []string // hosts that are not online
 	Activations int      // usable activations, which the change revokes
 }
 
@@ -136,17 +135,11 @@ func (c *Change) assessImpact(ctx context.Context) (*Impact, error) {
 
 	impact := new(Impact)
 	for _, n := range nodes {
-		old := targets.Before040(n)
 		switch {
 		case slices.Contains(c.eligible, n.InstanceId):
 			// An eligible host is admitted only by its certificate, which the old key signed.
 			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible, but not a voter", n.Name).
 				WithHint("remove it from the quorum first: fleet quorum remove %s", n.Name)
-		case old && c.trust.HasVoter(n.InstanceId):
-			return nil, fleet.Errorf(fleet.Conflict, "voter %s runs a release that cannot change the root key", n.Name).
-				WithHint("upgrade it: fleet upgrade --help")
-		case old:
-			impact.TooOld = append(impact.TooOld, n.Name)
 		case n.PingStatus != ssm.PingOnline:
 			impact.Offline = append(impact.Offline, n.Name)
 		}

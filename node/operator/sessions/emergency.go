@@ -26,8 +26,8 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 	conn, err := transport.DialEmergency(ctx, o.Dial, address, file.Fleet, node)
 	switch {
 	case errors.Is(err, transport.ErrOtherProtocol):
-		return nil, nil, fleet.Errorf(fleet.Unavailable, "the agent at %s does not support emergency access", address).
-			WithHint("if it is starting or stopping, try again; otherwise use the host's console or SSH, and upgrade fleet there")
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "the agent at %s is not accepting emergency sessions", address).
+			WithHint("if it is starting or stopping, try again; otherwise use the host's console or SSH")
 	case fleet.KindOf(err) == fleet.Unavailable:
 		return nil, nil, fleet.Errorf(fleet.Unavailable, "%w", err).
 			WithHint("emergency access needs a running agent and a direct connection to its port; specify the host as ADDRESS[:PORT]")

@@ -33,9 +33,8 @@ type Reader struct {
 }
 
 // listCommandSessions reads the newest sessions that still have a command. user may be empty.
-func (r Reader) listCommandSessions(ctx context.Context, selection ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
-	req := selection // a retry needs selection without the filters and the page token that req gets
-	req.Filters = slices.Concat(run.Sessions.Filters, selection.Filters)
+func (r Reader) listCommandSessions(ctx context.Context, req ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
+	req.Filters = slices.Concat(run.Sessions.Filters, req.Filters)
 
 	count := 0 // across all pages
 	readPage := func(page *ssm.ListCommandsResult) (found []View, next string) {
@@ -54,11 +53,6 @@ func (r Reader) listCommandSessions(ctx context.Context, selection ssm.ListComma
 		return found, page.NextToken
 	}
 	all, err := operator.List(ctx, r.API, ops.ListCommands, &req, &req.NextToken, readPage)
-
-	// An older voter rejects the filter by person. UseOperatorFilter then replaces it in selection.
-	if run.UseOperatorFilter(&selection, err) {
-		return r.listCommandSessions(ctx, selection, user, limit)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -109,16 +103,7 @@ func (r Reader) summaries(ctx context.Context, req fleet.ListSessionSummariesReq
 	for len(all) < limit {
 		req.MaxResults = min(limit, fleet.MaxSessionsPage)
 		var page fleet.ListSessionSummariesResult
-		err := ops.ListSessionSummaries.Call(ctx, r.API, req, &page)
-		switch kind := fleet.KindOf(err); {
-		case kind == fleet.Invalid && req.OrPerson:
-			// An older voter rejects this field, so retry without it.
-			req.OrPerson = false
-			continue
-		case kind == fleet.NotFound:
-			// The voter is too old to have summaries, so report the list as incomplete.
-			page.Unanswered = []string{r.API.Address()}
-		case err != nil:
+		if err := ops.ListSessionSummaries.Call(ctx, r.API, req, &page); err != nil {
 			return nil, err
 		}
 

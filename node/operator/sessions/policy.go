@@ -20,8 +20,8 @@ type Policy struct {
 	AgentForwarding   bool `json:"AgentForwarding"`
 }
 
-// PolicyOf returns nil if the policy is unknown. That includes a failed query:
-// older voters lack the table, and "node show" must work without the inventory.
+// PolicyOf returns nil if the policy is unknown. That includes a failed query,
+// because "node show" must work without the inventory.
 func PolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *Policy {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -97,9 +96,6 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		// Prefer the error from a local check of the roles. It gives the same reason as the voters,
 		// and also lists the accounts that are allowed.
 		return nil, cmp.Or(access.Check(need, node), err)
-	case err != nil && compat.NamesMarker(err.Error(), compat.TunnelsMarker):
-		return nil, fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
-			WithHint("upgrade it: fleet upgrade --help")
 	case err != nil:
 		return nil, err
 	}
@@ -145,8 +141,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 		return nil, nil, err
 	}
 
-	// The session document does not declare this parameter. An older agent, which cannot restrict a
-	// session to tunnels, therefore rejects the command instead of opening a shell. req shares the map.
+	// The session document does not declare this parameter, so add it only now. req shares the map.
 	if len(tunnels) > 0 {
 		parameters[policy.TunnelsParameter] = tunnels
 	}

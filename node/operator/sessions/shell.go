@@ -80,7 +80,7 @@ type Program struct {
 	Command       string
 	Terminal      bool // without one, the program has no input
 	Columns, Rows int
-	Plain         bool // see sessionwire.PlainShellRequest; older hosts ignore it
+	Plain         bool // see sessionwire.PlainShellRequest
 }
 
 // Start is StartShell for any program, on a connection from Session.Client.

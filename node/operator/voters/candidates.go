@@ -8,9 +8,7 @@ import (
 	"slices"
 
 	"fleet/node/fleet"
-	"fleet/node/operator/platforms"
 	"fleet/node/protocol/voterplan"
-	"fleet/node/spec/warning"
 	"fleet/node/trust/ops"
 )
 
@@ -30,30 +28,13 @@ func (c *Change) fetchCandidates(ctx context.Context, ids []fleet.NodeID, newIss
 			return nil, err
 		}
 
-		warnings := c.withPlatformWarning(id, candidate.Warnings)
-		if len(warnings) > 0 && !slices.Contains(c.warned, id) {
+		if len(candidate.Warnings) > 0 && !slices.Contains(c.warned, id) {
 			c.warned = append(c.warned, id)
-			c.Warn(warnings)
+			c.Warn(candidate.Warnings)
 		}
 		all = append(all, candidate.Candidate)
 	}
 	return all, nil
-}
-
-// withPlatformWarning completes the voters' warnings about a candidate. They warn of a Windows or macOS
-// host only if both they and the host run 0.5.0 or later, so this also consults the host's inventory.
-func (c *Change) withPlatformWarning(id fleet.NodeID, warnings []fleet.Warning) []fleet.Warning {
-	for _, w := range warnings {
-		if w.Code == warning.VoterNotLinux.Code {
-			return warnings
-		}
-	}
-	for _, n := range c.nodes {
-		if n.InstanceId == id && n.Platform != "" { // set only for Windows and macOS
-			return append(warnings, platforms.OfVoter(n.Name))
-		}
-	}
-	return warnings
 }
 
 // keys returns a lookup for the agent keys of the requested hosts. A node ID is a hash of its

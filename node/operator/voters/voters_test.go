@@ -16,18 +16,3 @@ func TestCandidateMustBeRequestedAndMatchItsID(t *testing.T) {
 		}
 	}
 }
-
-func TestCandidateOutsideLinuxGetsOneWarning(t *testing.T) {
-	r := Change{nodes: []fleet.NodeView{{InstanceId: "mi-win", Name: "win", Platform: "Windows"}, {InstanceId: "mi-linux"}}}
-	if got := r.withPlatformWarning("mi-linux", nil); len(got) != 0 {
-		t.Errorf("a Linux host: %v", got)
-	}
-
-	warnings := r.withPlatformWarning("mi-win", nil)
-	if len(warnings) != 1 {
-		t.Errorf("with older voters: %v", warnings)
-	}
-	if got := r.withPlatformWarning("mi-win", warnings); len(got) != 1 {
-		t.Errorf("with voters that warn themselves: %v", got)
-	}
-}
