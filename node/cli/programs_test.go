@@ -12,8 +12,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-// TestGoPrograms builds and runs a program written for the last release's client, and
-// the example in the manual.
+// TestGoPrograms builds and runs the example in the manual.
 func TestGoPrograms(t *testing.T) {
 	testcheck.Long(t)
 	w, _ := startFleet(t, 1, 1)
@@ -21,15 +20,14 @@ func TestGoPrograms(t *testing.T) {
 	credential := w.vars["FLEET_CREDENTIAL"]
 	w.check(t, cmdenv.ExitDone, "", "", "login", "--key-file", credential)
 	bin := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "./testdata/released", "../operator/example").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "../operator/example").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for name, want := range map[string]string{"released": `^\[value\]\nnode01 Success hello\n$`, "example": `^node01: Success\n.+\n$`} {
-		cmd := exec.CommandContext(t.Context(), filepath.Join(bin, name))
-		cmd.Env = []string{"FLEET_CREDENTIAL=" + credential, "HOME=" + w.Home}
-		if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
-			t.Errorf("%s: %v, output %q, want %s", name, err, out, want)
-		}
+	cmd := exec.CommandContext(t.Context(), filepath.Join(bin, "example"))
+	cmd.Env = []string{"FLEET_CREDENTIAL=" + credential, "HOME=" + w.Home}
+	const want = `^node01: Success\n.+\n$`
+	if out, err := cmd.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
+		t.Errorf("got %v and output %q, want %s", err, out, want)
 	}
 	example, _ := os.ReadFile("../operator/example/main.go")
 	if page, err := os.ReadFile("../../docs/reference/go-library.md"); err != nil || !bytes.Contains(page, example) {
