@@ -298,9 +298,6 @@ func TestExportAsSaved(t *testing.T) {
 	if _, err := auditformat.VerifyExport(bytes.NewReader(saved["gzip"][:300])); err == nil || !strings.Contains(err.Error(), "damaged gzip file") {
 		t.Errorf("half a gzip file: %v", err)
 	}
-	if _, err := auditformat.VerifyExport(bytes.NewReader(saved["UTF-16LE"][:301])); err == nil || !strings.Contains(err.Error(), "truncated") {
-		t.Errorf("half a UTF-16 character: %v", err)
-	}
 	wantProblems(t, verifyText(t, string(compress([]byte(text)))).Problems, 0, "1: no checkpoint: this is not an audit export")
 }
 

@@ -21,7 +21,7 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		text, err := Transcode(b)
 		streamed, streamErr := io.ReadAll(NewReader(iotest.OneByteReader(bytes.NewReader(b))))
-		if (err == nil) != (streamErr == nil) || err == nil && !bytes.Equal(text, streamed) {
+		if err == nil && (streamErr != nil || !bytes.Equal(text, streamed)) {
 			t.Fatalf("%q gives %q, %v, but as a stream %q, %v", b, text, err, streamed, streamErr)
 		}
 

@@ -16,11 +16,6 @@ import (
 	"golang.org/x/text/transform"
 )
 
-var (
-	errEncoding = errors.New("not UTF-8 text, but binary data, UTF-32, or UTF-16 without a byte order mark: save the file as UTF-8")
-	errUTF16    = errors.New("the UTF-16 text is truncated or has an invalid character: copy the file again, or save it as UTF-8")
-)
-
 // Decode returns a file as UTF-8 with LF line endings and no byte order mark.
 func Decode(b []byte) ([]byte, error) {
 	text, err := UTF8(b)
@@ -40,9 +35,6 @@ func UTF8(b []byte) ([]byte, error) {
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
-		if bytes.IndexByte(line, 0) >= 0 {
-			return nil, fmt.Errorf("line %d has a NUL byte, so it is %w", number, errEncoding)
-		}
 		if !utf8.Valid(line) {
 			return nil, NotUTF8(number)
 		}
@@ -55,18 +47,28 @@ func NotUTF8(line int) error {
 	return fmt.Errorf("line %d is not UTF-8 text: save the file as UTF-8", line)
 }
 
-// Transcode is like UTF8, but leaves invalid UTF-8 and NUL bytes to the caller. It is for formats
-// that can have them in places, such as comments.
+// Transcode is like UTF8, but leaves invalid UTF-8 to the caller. It is for formats that can have it
+// in places, such as comments.
 func Transcode(b []byte) ([]byte, error) {
-	text, _, err := transform.Bytes(newDecoder(), b)
+	text, err := io.ReadAll(NewReader(bytes.NewReader(b)))
 	if err != nil {
 		return nil, err
+	}
+
+	if before, _, found := bytes.Cut(text, []byte{0}); found {
+		return nil, fmt.Errorf("line %d has a NUL byte, so it is not UTF-8 text, but binary data, UTF-32, "+
+			"or UTF-16 without a byte order mark: save the file as UTF-8", 1+bytes.Count(before, []byte("\n")))
+	}
+	if IsUTF16(b) && hasReplacements(b, text) {
+		return nil, errors.New("the UTF-16 text is truncated or has an invalid character: copy the file again, or save it as UTF-8")
 	}
 	return text, nil
 }
 
-// NewReader is like Transcode, for a stream.
-func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
+// NewReader decodes a stream by its byte order mark. The caller's parser must reject what is not text.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
+}
 
 // IsUTF16 reports whether a file starts with a byte order mark of UTF-16.
 func IsUTF16(b []byte) bool { return len(b) >= 2 && replacementUnits[string(b[:2])] != "" }
@@ -74,43 +76,11 @@ func IsUTF16(b []byte) bool { return len(b) >= 2 && replacementUnits[string(b[:2
 // replacementUnits maps each byte order mark of UTF-16 to U+FFFD in that byte order.
 var replacementUnits = map[string]string{"\xff\xfe": "\xfd\xff", "\xfe\xff": "\xff\xfd"}
 
-// markUTF32 is the little-endian byte order mark of UTF-32, which starts like that of UTF-16.
-const markUTF32 = "\xff\xfe\x00\x00"
-
-// A decoder is unicode.BOMOverride, but returns an error where that would garble the text.
-type decoder struct {
-	transform.Transformer
-	started     bool
-	replacement string // U+FFFD in the file's encoding, if that is UTF-16
-}
-
-func newDecoder() *decoder { return &decoder{Transformer: unicode.BOMOverride(transform.Nop)} }
-
-func (d *decoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	if !d.started {
-		if len(src) < len(markUTF32) && !atEOF {
-			return 0, 0, transform.ErrShortSrc
-		}
-		first := src[:min(2, len(src))]
-		if slices.Contains(first, 0) || bytes.HasPrefix(src, []byte(markUTF32)) {
-			return 0, 0, errEncoding
-		}
-		d.started = true
-		d.replacement = replacementUnits[string(first)]
-	}
-
-	nDst, nSrc, err = d.Transformer.Transform(dst, src, atEOF)
-	if d.replacement != "" && d.hasReplaced(dst[:nDst], src[:nSrc]) {
-		return 0, 0, errUTF16
-	}
-	return nDst, nSrc, err
-}
-
-// hasReplaced reports whether text has a U+FFFD that is not in the UTF-16 that it was decoded from.
-func (d *decoder) hasReplaced(text, saved []byte) bool {
+// hasReplacements reports whether the decoder has written U+FFFD for damage in a UTF-16 file.
+func hasReplacements(saved, text []byte) bool {
 	original := 0
 	for unit := range slices.Chunk(saved, 2) {
-		if string(unit) == d.replacement {
+		if string(unit) == replacementUnits[string(saved[:2])] {
 			original++
 		}
 	}

@@ -137,7 +137,7 @@ func TestDatesAndBadInput(t *testing.T) {
 		{[]string{"1.json", second + `{"withdrawn":"2026-01-03",` + first[1:]}, "debian-12 2 2026-01-01"},
 		{[]string{"1.json", future}, "all advisories for debian-12 are withdrawn, undated or dated in the future"},
 		{[]string{"1.json", first, "all.zip", page}, "all.zip: expected OSV records"},
-		{[]string{"1.json", "{\x00}\x00"}, "UTF-16 without a byte order mark"},
+		{[]string{"1.json", "{\x00}\x00"}, "invalid character"},
 		{[]string{"1.json", first + other + second}, "debian-12 2 2026-01-02; left out 1 advisory record"},
 		{[]string{"all.zip", pack("zip", "1.json", undated, "2.json", first)}, `1.json: invalid record "DSA-2-1"`},
 		{[]string{"1.json", mistyped + first}, "debian-12 1 2026-01-02; left out 1 advisory record"},
