@@ -36,7 +36,7 @@ type group struct {
 // Those packages keep their import paths because external programs import them along with the
 // client.
 var groups = []group{
-	{"vocabulary", []string{"node/fleet", "node/ssm", "node/compat"}},
+	{"vocabulary", []string{"node/fleet", "node/ssm", "node/storedreason"}},
 	{"lib", []string{"node/lib/"}},
 	{"spec", []string{"node/spec/", "node/document"}},
 	{"trust", []string{"node/trust/", "node/identity", "node/secrets"}},
@@ -329,7 +329,7 @@ var rules = []rule{
 			{"a value", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), path)`), ""},
 			{"a separator", in("node/node.go", `import "strings"; var _ = strings.Contains(reason, "; ")`), ""},
 			{"a cause", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.UnknownMethod.In(err)`), ""},
-			{"translation", in("node/compat/errors.go", `import "strings"; var _ = strings.Contains(message, "denied")`), ""},
+			{"translation", in("node/storedreason/errors.go", `import "strings"; var _ = strings.Contains(message, "denied")`), ""},
 		},
 	},
 	{

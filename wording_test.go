@@ -13,7 +13,7 @@ import (
 )
 
 // translators may search fleet's text: the frozen package, and the files through which codes fall back on it.
-var translators = []string{"node/compat/", "node/fleet/reasoncodes.go", "node/fleet/patchremark.go"}
+var translators = []string{"node/storedreason/", "node/fleet/reasoncodes.go", "node/fleet/patchremark.go"}
 
 // foreignWording lists the code that searches the messages of a library, a tool or the OS, which have no codes.
 // The Raft library also reduces the errors of fleet's transport to text before it logs them.

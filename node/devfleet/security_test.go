@@ -403,15 +403,10 @@ func (s *scene) certify(t *testing.T, l loot) *enrollment.Identity {
 func (r *raid) protocols(t *testing.T) {
 	t.Helper()
 	tries := map[transport.Proto]func(ctx context.Context, at endpoint, addr string) error{
-		transport.RPC:    func(context.Context, endpoint, string) error { return nil }, // covered by walk
-		transport.Raft:   r.raftPort,
-		transport.Gossip: r.gossipPort,
-		transport.Reverse: func(ctx context.Context, at endpoint, addr string) error {
-			return r.reversePort(ctx, transport.Reverse, at, addr)
-		},
-		transport.Duplex: func(ctx context.Context, at endpoint, addr string) error {
-			return r.reversePort(ctx, transport.Duplex, at, addr)
-		},
+		transport.RPC:     func(context.Context, endpoint, string) error { return nil }, // covered by walk
+		transport.Raft:    r.raftPort,
+		transport.Gossip:  r.gossipPort,
+		transport.Duplex:  r.duplexPort,
 		transport.API:     r.apiPort,
 		transport.Join:    r.joinPort,
 		transport.Session: r.sessionPort,
@@ -523,9 +518,10 @@ func (r *raid) gossipPort(ctx context.Context, at endpoint, addr string) error {
 	return nil
 }
 
-// reversePort checks an agent's reverse connections to a voter. The agent can receive calls
+// duplexPort checks an agent's reverse connections to a voter. The agent can receive calls
 // only as itself, cannot send HTTP/2 requests, and can keep only a few connections.
-func (r *raid) reversePort(ctx context.Context, proto transport.Proto, at endpoint, addr string) error {
+func (r *raid) duplexPort(ctx context.Context, at endpoint, addr string) error {
+	const proto = transport.Duplex
 	name := at.to.Role.String() + "." + string(at.to.Node)
 	if r.as != fleet.RoleAgent || at.to.Role != fleet.RoleQuorum {
 		return expectRejected(ctx, addr, proto, name, &r.cert)

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/storedtext"
 )
@@ -36,16 +35,16 @@ const (
 	Needs = fleet.NeedsParameter
 
 	// DryRunOnly makes a host resolve the command with ResolveDryRun.
-	DryRunOnly = compat.DryRunMarker
+	DryRunOnly = fleet.DryRunMarker
 
 	// Tunnels limits a session to forwarding connections; see policy.TunnelsParameter.
-	Tunnels = compat.TunnelsMarker
+	Tunnels = fleet.TunnelsMarker
 
 	// Association names the association that a rollout's command applies.
 	Association = "FleetAssociation"
 
 	// Hooks has an association's before, after and health scripts.
-	Hooks = compat.HooksMarker
+	Hooks = fleet.HooksMarker
 
 	// ReleaseDrain names an association. The host runs no step of such a command. Instead, it forgets
 	// that the association has left it out of service.
@@ -60,15 +59,15 @@ const (
 // Reserved parameters that only make released voters and hosts reject a command. Later features use Needs.
 const (
 	// NeedsUpgrade marks a command that release 0.2.0 would run with wrong values.
-	NeedsUpgrade = compat.ValuesMarker
+	NeedsUpgrade = fleet.ValuesMarker
 
 	// CheckNeedsUpgrade marks a check that release 0.3.0 would run for real, because a step lacks the
 	// input check. Only voters add it, from feature level 6.
-	CheckNeedsUpgrade = compat.CheckMarker
+	CheckNeedsUpgrade = fleet.CheckMarker
 
 	// PackageCheckNeedsUpgrade marks a check of a software package, which release 0.4.0 would install.
 	// Clients add it, and voters do from feature level 7.
-	PackageCheckNeedsUpgrade = compat.PackageCheckMarker
+	PackageCheckNeedsUpgrade = fleet.PackageCheckMarker
 )
 
 // IsCarried reports whether a parameter name is reserved, so that callers cannot set it.

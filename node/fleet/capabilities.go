@@ -7,8 +7,6 @@ package fleet
 import (
 	"fmt"
 	"slices"
-
-	"fleet/node/compat"
 )
 
 // A Capability is something that the agents of older releases cannot do. Commands store its name.
@@ -86,16 +84,39 @@ func (s CapabilitySet) Lacks(c Capability) bool {
 }
 
 // NeedsParameter is the reserved parameter in which a command lists the capabilities that it needs.
-const NeedsParameter = compat.NeedsParameter
+const NeedsParameter = "FleetNeedsNewerAgent"
+
+// A marker is a reserved parameter that stands for one of the first capabilities. Stored requests have
+// them, and voters of release 0.6.0 add them to the commands that they derive.
+const (
+	ValuesMarker       = "FleetNeedsUpgrade"
+	CheckMarker        = "FleetCheckNeedsUpgrade"
+	TunnelsMarker      = "FleetTunnelsNeedUpgrade"
+	PackageCheckMarker = "FleetPackageCheckNeedsUpgrade"
+	DryRunMarker       = "FleetDryRunNeedsUpgrade"
+	HooksMarker        = "FleetHooksNeedUpgrade"
+)
+
+var markers = []struct {
+	parameter  string
+	capability Capability
+}{
+	{ValuesMarker, CanUseStoredValues},
+	{CheckMarker, CanCheck},
+	{TunnelsMarker, CanTunnel},
+	{PackageCheckMarker, CanCheckPackages},
+	{DryRunMarker, CanDryRun},
+	{HooksMarker, CanRunHooks},
+}
 
 // NeededCapabilities returns what a command with these parameters needs.
 func NeededCapabilities(parameters map[string][]string) (needs []Capability) {
 	for _, name := range parameters[NeedsParameter] {
 		needs = append(needs, Capability(name))
 	}
-	for _, marker := range compat.Markers {
-		if _, marked := parameters[marker.Parameter]; marked {
-			needs = append(needs, Capability(marker.Capability))
+	for _, marker := range markers {
+		if _, marked := parameters[marker.parameter]; marked {
+			needs = append(needs, marker.capability)
 		}
 	}
 	return needs

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"fleet/node/compat"
 )
 
 func TestHostLacksCapability(t *testing.T) {
@@ -25,10 +23,10 @@ func TestHostLacksCapability(t *testing.T) {
 }
 
 func TestMarkersStandForCapabilities(t *testing.T) {
-	for _, marker := range compat.Markers {
-		needs := NeededCapabilities(map[string][]string{marker.Parameter: {"true"}, "commands": {"true"}})
+	for _, marker := range markers {
+		needs := NeededCapabilities(map[string][]string{marker.parameter: {"true"}, "commands": {"true"}})
 		if len(needs) != 1 || !needs[0].Known() {
-			t.Fatalf("%s needs %v, want one known capability", marker.Parameter, needs)
+			t.Fatalf("%s needs %v, want one known capability", marker.parameter, needs)
 		}
 	}
 }

@@ -3,8 +3,6 @@ package fleet
 import (
 	"errors"
 	"slices"
-
-	"fleet/node/compat"
 )
 
 // A Cause identifies an error that a program acts on, so that its message is free to change.
@@ -30,15 +28,10 @@ const (
 	SessionKilled     Cause = "SessionKilled"
 	SessionExpired    Cause = "SessionExpired"    // access ended without a revocation
 	LeaseOutdated     Cause = "LeaseOutdated"     // a lease is suspended although its holder lost nothing
-	PackedUnsupported Cause = "PackedUnsupported" // some voters cannot read the packed hosts of a rollout
 	NewerObject       Cause = "NewerObject"       // this client cannot read an object that a newer release stored
 	MissingCapability Cause = "MissingCapability" // this host cannot do what a command needs
 	JournalTooShort   Cause = "JournalTooShort"   // a command is older than this host's journal
 	FleetTooOld       Cause = "FleetTooOld"       // the fleet's feature level is below that of the previous release
-
-	// Only release 0.2.0 has these.
-	GrantNeedsPath    Cause = "GrantNeedsPath"
-	OwnersUnsupported Cause = "OwnersUnsupported"
 )
 
 // For returns c qualified with the name that it concerns, as in "BadParameter:commands".
@@ -65,12 +58,5 @@ func (c Cause) In(err error) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(joined.Unwrap(), c.In)
 	}
-	if err == nil {
-		return c == ""
-	}
-	if has := CauseOf(err); has != "" {
-		return has == c
-	}
-
-	return compat.HasCause(err.Error(), string(c)) // older releases send no cause
+	return CauseOf(err) == c
 }

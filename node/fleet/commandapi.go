@@ -43,7 +43,6 @@ type OutputPiece struct {
 	Stdout  []byte      `json:"Stdout,omitempty"`
 	Stderr  []byte      `json:"Stderr,omitempty"`
 	Started Instant     `json:"Started,omitempty"` // when the command started on this host
-	Older   bool        `json:"Older,omitempty"`   // the host's release lacks live output, so all output arrives at the end
 }
 
 // MaxEventOutput is how much of one stream a WatchEvent carries, in bytes.

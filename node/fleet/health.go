@@ -26,11 +26,10 @@ type Health struct {
 }
 
 // HealthOf computes the health from the number of reachable voters and whether there is a leader.
-// Monitoring systems match the message, so it stays as released; see PlainReason.
 func HealthOf(voters, answering int, leader bool) Health {
 	h := Health{
 		Status:    HealthOK,
-		Message:   fmt.Sprintf("%d of %d voters answer", answering, voters),
+		Message:   fmt.Sprintf("%d of %d voters reachable", answering, voters),
 		Voters:    voters,
 		Answering: answering,
 	}
@@ -38,13 +37,13 @@ func HealthOf(voters, answering int, leader bool) Health {
 	switch majority := voters/2 + 1; {
 	case answering < majority:
 		h.Status = HealthCritical
-		h.Message += ": nothing can be decided"
+		h.Message += ": no quorum, so you cannot run commands"
 	case !leader:
 		h.Status = HealthCritical
-		h.Message += ", and none leads: nothing can be decided now"
+		h.Message += ", but there is no leader, so you cannot run commands"
 	case answering == majority:
 		h.Status = HealthWarning
-		h.Message += ": one less and nothing can be decided"
+		h.Message += ": if one fails, you cannot run commands"
 	}
 	return h
 }

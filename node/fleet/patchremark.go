@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"fleet/node/compat"
+	"fleet/node/storedreason"
 )
 
 // PatchRemark describes a successful patch installation on one host. From feature level 8, the host
@@ -94,14 +94,7 @@ func RemarkOf(signed *PatchRemark, reason string) PatchRemark {
 func (i *Invocation) Remark() PatchRemark { return RemarkOf(i.PatchRemark, i.Reason) }
 
 // ParsePatchRemark reads a remark in the wording of releases up to 0.5.0. It ignores other text.
-func ParsePatchRemark(reason string) PatchRemark { return translated(compat.ParsePatchRemark(reason)) }
-
-// ParseLevel6PatchRemark is ParsePatchRemark for replicated code at feature level 6, which finds
-// Left anywhere in the text.
-func ParseLevel6PatchRemark(reason string) PatchRemark {
-	return translated(compat.ParseLevel6PatchRemark(reason))
-}
-
-func translated(r compat.PatchRemark) PatchRemark {
+func ParsePatchRemark(reason string) PatchRemark {
+	r := storedreason.ParsePatchRemark(reason)
 	return PatchRemark{Canary: r.Canary, Rebooted: r.Rebooted, Unmatched: r.Unmatched, Left: r.Left}
 }

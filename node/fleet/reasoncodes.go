@@ -8,8 +8,8 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet/node/compat"
 	"fleet/node/ssm"
+	"fleet/node/storedreason"
 )
 
 // A ReasonCode identifies a kind of reason, whatever its wording. Codes are signed, stored and returned
@@ -73,7 +73,7 @@ const (
 // An empty code counts as none.
 func HasReason(want ReasonCode, text string, codes ...ReasonCode) bool {
 	if cmp.Or(codes...) == "" {
-		return compat.HasCode(text, string(want))
+		return storedreason.HasCode(text, string(want))
 	}
 	return slices.Contains(codes, want)
 }
@@ -142,8 +142,8 @@ func InvocationHas(i *ssm.CommandInvocation, code ReasonCode) bool {
 	return HasReason(code, i.TraceOutput, ReasonCodesOf(i)...)
 }
 
-// Code returns why a host has no result of its own, or "". It also works with voters before 0.5.0,
-// which omit the field ReasonCode.
+// Code returns why a host has no result of its own, or "". Voters use it to fill in the field
+// ReasonCode.
 func (e *InvocationEvent) Code() ReasonCode {
 	if e.ReasonCode != "" {
 		return e.ReasonCode
@@ -167,8 +167,8 @@ func (e *InvocationEvent) Code() ReasonCode {
 	return ""
 }
 
-// PlainReason rewords a stored reason or a health message for people. Use it only for display.
-func PlainReason(reason string) string { return compat.PlainReason(reason) }
+// PlainReason rewords a stored reason for people. Use it only for display.
+func PlainReason(reason string) string { return storedreason.PlainReason(reason) }
 
 // In reports whether a text implies the code, in the wording of releases up to 0.5.0. It is kept for
 // backward compatibility: prefer the method Has of the value that has the text.

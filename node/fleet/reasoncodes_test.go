@@ -35,9 +35,6 @@ func TestQuotedTextIsNoRemark(t *testing.T) {
 		if got := ParsePatchRemark(reason); got.Left != want || got.AwaitsReboot() != (want != "") {
 			t.Errorf("%q leaves %q, want %q", reason, got.Left, want)
 		}
-		if got := ParseLevel6PatchRemark(reason).Left; got != left {
-			t.Errorf("at level 6, %q leaves %q, want %q", reason, got, left)
-		}
 	}
 }
 

@@ -4,7 +4,7 @@ package fleet
 // has a ReasonCode. But released clients compare these texts, and voters store them in replicated
 // state: see docs/internals/checklists.md before you change one.
 
-import "fleet/node/compat"
+import "fleet/node/storedreason"
 
 // Reasons of targets that never started a command.
 const (
@@ -78,8 +78,8 @@ const (
 	ReasonOutputLost    = "no reachable host has its output"
 	ReasonBusy          = "the host is busy with other commands"
 	ReasonUnsupported   = "not supported by this version of fleet"
-	ReasonNewlyApproved = compat.NewlyApprovedPrefix
-	ReasonDrained       = compat.DrainedPrefix
+	ReasonNewlyApproved = storedreason.NewlyApprovedPrefix
+	ReasonDrained       = storedreason.DrainedPrefix
 	ReasonStale         = "stale: "
 	ReasonNeedsReboot   = "needs a reboot"
 	ReasonSnapshotGap   = "incomplete snapshot: "

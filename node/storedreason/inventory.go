@@ -1,4 +1,4 @@
-package compat
+package storedreason
 
 // Some texts in inventory reports start with a token that stands for a code. Voters keep reports for
 // months, and users query them with SQL, so current hosts write the same tokens.

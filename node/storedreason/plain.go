@@ -1,4 +1,4 @@
-package compat
+package storedreason
 
 import "strings"
 
@@ -16,15 +16,11 @@ var plainWording = strings.NewReplacer(
 	"it was not begun: ", "not started: ",
 	"failed or fell silent in their turn", "failed or stopped responding",
 
-	`the document has no parameter "`+NeedsParameter+`"`, "the host needs an upgrade to release 0.6.0 for this command",
+	unknownParameter(needsMarker), "the host needs an upgrade to release 0.6.0 for this command",
 
 	unmetPlatform+"Linux]", "skipped: it runs only on Linux",
 	unmetPlatform+"MacOS]", "skipped: it runs only on macOS",
 	unmetPlatform+"Windows]", "skipped: it runs only on Windows",
-
-	" voters answer: one less and nothing can be decided", " voters reachable: if one fails, you cannot run commands",
-	" voters answer: nothing can be decided", " voters reachable: no quorum, so you cannot run commands",
-	" voters answer, and none leads: nothing can be decided now", " voters reachable, but there is no leader, so you cannot run commands",
 )
 
 // PlainReason implements fleet.PlainReason.

@@ -1,4 +1,4 @@
-package compat
+package storedreason
 
 // This file finds the codes of reasons. A reason can quote a script's output or a user's input, so a
 // token counts only where fleet writes it: at the start or the end of a reason, or of one of its clauses.
@@ -6,6 +6,7 @@ package compat
 // Voters use these matchers to replay the logs of feature levels 1 to 7, so changing one corrupts state.
 
 import (
+	"slices"
 	"strings"
 )
 
@@ -48,7 +49,6 @@ var reasonForms = map[string]matcher{
 	"NoStepRan":       isWholeSkip,
 	"StepUnsupported": isPartialSkip,
 	"OutputCut":       matchStepWarning(outputCut),
-	"BinaryTooLarge":  RejectsLargeBinary,
 
 	// What a patch installation has left to do.
 	"RebootPending":      matchPrefix("needs a reboot"),
@@ -64,14 +64,9 @@ var reasonForms = map[string]matcher{
 
 	// Why a host's inventory is unknown.
 	"HostDrained":     IsDrained,
-	"NewlyApproved":   IsNewlyApproved,
 	"PatchRunMissed":  matchPrefix("not reached by patch run "),
 	"SnapshotChanged": matchPrefix("scanned with snapshot "),
 	"AgentLacksTable": matchFirstLineSuffix(": upgrade it"),
-
-	// Only programs that use the Go library still ask for these.
-	"VoterFenced":  matchPrefix("the fleet was recovered"),
-	"LinesRemoved": matchPrefix("removed: "),
 }
 
 // HasCode reports whether the text of a reason implies a fleet.ReasonCode.
@@ -80,14 +75,8 @@ func HasCode(reason, code string) bool {
 	return matches != nil && matches(reason)
 }
 
-// MentionsCutOutput reports whether a released client would learn from a reason that output is missing.
+// MentionsCutOutput reports whether the text of a reason says that output is missing.
 func MentionsCutOutput(reason string) bool { return HasCode(reason, "OutputCut") }
-
-// RejectsLargeBinary matches the errors with which 0.2.0 rejects a large binary: on a host, on the voter
-// that receives it, and on the second voter.
-func RejectsLargeBinary(text string) bool {
-	return inClause(matchFirstLineSuffix("from 1 to 67108864 bytes", "at most 67108864", "where 67108864 are allowed"))(text)
-}
 
 // isBusy matches a host's own reason, and the leader's quotation of it.
 func isBusy(reason string) bool {
@@ -98,6 +87,20 @@ func isTooOld(reason string) bool {
 	const unsupported, unsupportedIn020 = "not supported by this version of fleet", "interpolationType: it must be ENV_VAR or text"
 	return inClause(matchFirstLineSuffix(unsupported, unsupportedIn020))(reason) || rejectsMarker(reason)
 }
+
+// markers are the reserved parameters that a host rejected if it was too old for a command.
+var markers = []string{
+	"FleetNeedsUpgrade", "FleetCheckNeedsUpgrade", "FleetTunnelsNeedUpgrade", "FleetPackageCheckNeedsUpgrade",
+	"FleetDryRunNeedsUpgrade", "FleetHooksNeedUpgrade", needsMarker,
+}
+
+const needsMarker = "FleetNeedsNewerAgent"
+
+func rejectsMarker(reason string) bool {
+	return slices.ContainsFunc(markers, func(marker string) bool { return strings.Contains(reason, unknownParameter(marker)) })
+}
+
+func unknownParameter(name string) string { return `the document has no parameter "` + name + `"` }
 
 func isUnmatched(clause string) bool {
 	return strings.HasPrefix(clause, "--only ") && strings.HasSuffix(clause, " matches nothing on any host")

@@ -1,4 +1,4 @@
-package compat
+package storedreason
 
 // This file parses the reason of a successful patch installation. Each part is optional, but their order
 // is fixed:
@@ -17,18 +17,13 @@ type PatchRemark struct {
 const notFullyPatched = "not fully patched: "
 
 // ParsePatchRemark ignores text that the reason only quotes.
-func ParsePatchRemark(reason string) PatchRemark {
-	r := ParseLevel6PatchRemark(reason)
-	if !matchStepWarning(notFullyPatched)(reason) {
-		r.Left = ""
+func ParsePatchRemark(reason string) (r PatchRemark) {
+	isOwnText := matchStepWarning(notFullyPatched)(reason)
+	reason, left, _ := strings.Cut(reason, notFullyPatched)
+	if isOwnText {
+		r.Left = left
 	}
-	return r
-}
 
-// ParseLevel6PatchRemark is ParsePatchRemark for replicated code at feature level 6, which finds Left
-// anywhere in the text.
-func ParseLevel6PatchRemark(reason string) (r PatchRemark) {
-	reason, r.Left, _ = strings.Cut(reason, notFullyPatched)
 	reason, r.Canary = strings.CutPrefix(reason+"; ", "canary; ")
 	reason, r.Rebooted = strings.CutPrefix(reason, "rebooted; ")
 	if rest, ok := strings.CutPrefix(reason, "nothing matches "); ok {

@@ -1,12 +1,12 @@
-// Package compat interprets the text with which releases up to 0.5.0 state reasons, errors and
-// requirements. Their hosts, voters and stored data have no codes for these.
+// Package storedreason reads the text of stored reasons that have no codes: the signed results of releases
+// up to 0.5.0, and some columns of the inventory.
 //
 // The package is frozen. It has its own copy of each text, so the rest of fleet can change its wording,
-// and it is the only one that may search fleet's own messages. For a new feature, add a fleet.ReasonCode,
-// a fleet.Cause or a fleet.Capability instead.
+// and it is the only one that may search fleet's own messages. For a new feature, add a fleet.ReasonCode
+// or a fleet.Cause instead.
 //
 // Codes are plain strings here, because package fleet imports this one.
-package compat
+package storedreason
 
 import (
 	"slices"

@@ -50,7 +50,7 @@ func DefaultLimits() Limits {
 
 		// A host keeps one reverse connection and reconnects when it considers that one dead. The
 		// extra slots allow for dead connections that this side has not detected yet.
-		PerPeerProto: map[Proto]int{Gossip: 4, Reverse: 3, Duplex: 3, Copy: 16},
+		PerPeerProto: map[Proto]int{Gossip: 4, Duplex: 3, Copy: 16},
 		PerProto:     map[Proto]int{Raft: 64, Gossip: 256, API: 256, Join: 64, Copy: 64, Download: 512},
 		Handshake:    5 * time.Second,
 	}

@@ -17,14 +17,13 @@ const (
 	RPC     Proto = "h2"            // RPC between hosts
 	Raft    Proto = "fleet-raft"    // Raft log replication
 	Gossip  Proto = "fleet-gossip"  // gossip's TCP streams
-	Reverse Proto = "fleet-reverse" // opened by a host so that quorum members can make RPCs to it
 	API     Proto = "fleet-api"     // operators
 	Join    Proto = "fleet-join"    // hosts that are not enrolled yet
 	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/sessionbroker)
 	Return  Proto = "fleet-return"  // opened by a host when a quorum member has a client waiting for it
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
-	Duplex    Proto = "fleet-duplex"    // Reverse, and also the host's own calls (node/peer/rpc)
+	Duplex    Proto = "fleet-duplex"    // opened by a host, for its calls to a quorum member and that member's to it (node/peer/rpc)
 	Copy      Proto = "fleet-copy"      // chunks of files between hosts (node/feature/transfer)
 	Download  Proto = "http/1.1"        // curl in a join script (node/feature/joindownload)
 )
@@ -60,11 +59,6 @@ var table = map[Proto]rule{
 	},
 	Gossip: {
 		servers: []fleet.Role{fleet.RoleAgent},
-		clients: []fleet.Role{fleet.RoleAgent},
-		byID:    true,
-	},
-	Reverse: {
-		servers: []fleet.Role{fleet.RoleQuorum},
 		clients: []fleet.Role{fleet.RoleAgent},
 		byID:    true,
 	},

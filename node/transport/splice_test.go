@@ -88,7 +88,7 @@ func TestProxy(t *testing.T) {
 			{"", nil, []string{"fleet-api"}},
 			{"quorum", second.quorum, []string{"h2"}},
 			{"quorum", second.quorum, []string{"fleet-raft"}},
-			{"quorum", second.agent, []string{"fleet-reverse"}},
+			{"quorum", second.agent, []string{"fleet-duplex"}},
 			{"quorum", nil, []string{"fleet-join"}},
 			{"quorum", nil, []string{"fleet-api", "h2"}},
 			{"quorum", nil, nil},

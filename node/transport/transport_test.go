@@ -21,7 +21,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-var protos = []Proto{RPC, Raft, Gossip, Reverse, Duplex, API, Join}
+var protos = []Proto{RPC, Raft, Gossip, Duplex, API, Join}
 
 // TestMatrix tries every identity, server name and protocol against a host that holds both of
 // its identities. It uses plain crypto/tls to bypass our dialer's checks, and lists the
@@ -51,7 +51,7 @@ func TestMatrix(t *testing.T) {
 			pass map[Proto]bool
 		}{
 			{"none", nil, map[Proto]bool{API: true, Join: true}},
-			{"agent", peer.agent, map[Proto]bool{RPC: true, Gossip: true, Reverse: true, Duplex: true, API: true, Join: true}},
+			{"agent", peer.agent, map[Proto]bool{RPC: true, Gossip: true, Duplex: true, API: true, Join: true}},
 			{"quorum", peer.quorum, map[Proto]bool{RPC: true, Raft: true, API: true, Join: true}},
 			{"issuer as leaf", &issuer, map[Proto]bool{API: true, Join: true}},
 			{"agent of another fleet", stranger.agent, map[Proto]bool{API: true, Join: true}},
@@ -68,7 +68,7 @@ func TestMatrix(t *testing.T) {
 			pass []Proto
 		}{
 			{"agent." + string(server.node), []Proto{RPC, Gossip}},
-			{"quorum." + string(server.node), []Proto{RPC, Raft, Reverse, Duplex, API}},
+			{"quorum." + string(server.node), []Proto{RPC, Raft, Duplex, API}},
 			{"quorum", []Proto{API}},
 			{"join", []Proto{Join}},
 			{"agent." + string(peer.node), nil},
@@ -91,7 +91,7 @@ func TestMatrix(t *testing.T) {
 			}
 		}
 		for _, offer := range [][]string{
-			nil, {"http/1.1"}, {"fleet-other"}, {"h2", "fleet-raft"}, {"fleet-reverse", "h2"}, {"fleet-api", "http/1.1"}, {"fleet-join", "fleet-join"},
+			nil, {"http/1.1"}, {"fleet-other"}, {"h2", "fleet-raft"}, {"fleet-duplex", "h2"}, {"fleet-api", "http/1.1"}, {"fleet-join", "fleet-join"},
 		} {
 			for _, name := range names {
 				if tryTLS(t, n, peer.quorum, name.name, offer...) {
@@ -160,8 +160,8 @@ func TestOrdinaryHost(t *testing.T) {
 			{RPC, "agent." + string(h.node), true},
 			{RPC, "quorum." + string(h.node), false},
 			{Raft, "quorum." + string(h.node), false},
-			{Reverse, "quorum." + string(h.node), false},
-			{Reverse, "agent." + string(h.node), false},
+			{Duplex, "quorum." + string(h.node), false},
+			{Duplex, "agent." + string(h.node), false},
 			{API, "quorum", false},
 			{Join, "join", true},
 		}
@@ -226,8 +226,8 @@ func TestDialPeer(t *testing.T) {
 		}{
 			{"agent on raft", ct, Raft, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"raft to an agent", ct, Raft, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
-			{"reverse to an agent", ct, Reverse, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
-			{"reverse of a quorum host", ct, Reverse, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
+			{"reverse to an agent", ct, Duplex, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
+			{"reverse of a quorum host", ct, Duplex, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"api between hosts", ct, API, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"join between hosts", ct, Join, fleet.RoleNone, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"unknown protocol", ct, "x", fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},

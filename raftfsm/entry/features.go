@@ -169,16 +169,3 @@ func NamesDestinations(request []byte) bool {
 	var fields struct{ Destinations json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.Destinations != nil
 }
-
-// NamesSinkFields reports whether a notification has a field that voters below Level6 reject.
-// They reject it even if its value is empty.
-func NamesSinkFields(content []byte) bool {
-	var fields struct {
-		Teams, ClientCert, ClientKey json.RawMessage
-		Syslog                       struct{ Framing json.RawMessage }
-	}
-	if json.Unmarshal(content, &fields) != nil {
-		return false
-	}
-	return fields.Teams != nil || fields.ClientCert != nil || fields.ClientKey != nil || fields.Syslog.Framing != nil
-}

@@ -62,7 +62,7 @@ func (r *SignalV1) Hosts() ([]string, error) {
 
 // ErrPackedRollout rejects a SignalV1 for which NamesPackedHosts is true.
 var ErrPackedRollout = fleet.Errorf(fleet.Invalid, "PackedInstanceIds requires release 0.4.0 on all voters").
-	WithHint("upgrade them: fleet upgrade --help").Because(fleet.PackedUnsupported)
+	WithHint("upgrade them: fleet upgrade --help")
 
 // NamesPackedHosts reports whether a SignalV1 has the field that voters below Level6 reject.
 // They reject it even if its value is empty.

@@ -25,7 +25,6 @@ import (
 	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/rootrecovery"
 	"fleet/node/cluster/roster"
-	"fleet/node/cluster/statewriter"
 	"fleet/node/command/receiver"
 	"fleet/node/fleet"
 	"fleet/node/lib/lifecycle"
@@ -133,12 +132,6 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 func (sr *Reporter) memberWarnings(m *voter.Voter, now time.Time) []fleet.Warning {
 	ws := m.QuorumWarnings()
 	ws = append(ws, m.FleetWarnings()...)
-
-	if expires := m.Member.Expires(); !expires.IsZero() {
-		if left := expires.Sub(now); left < statewriter.CertificateWarning {
-			ws = append(ws, statewriter.CertificateExpiryWarning(sr.cfg.Self.Name(), left))
-		}
-	}
 
 	standing := m.API.StandingWarnings(sr.cfg.Life.Context(), m.Store().Snapshot())
 	return append(ws, standing...)

@@ -38,7 +38,7 @@ func (m *Member) AdmitAgent(p transport.Proto, peer identity.Peer, trust *identi
 	if row == nil {
 		// A new node may connect to a follower before the follower has applied its enrollment. Reverse
 		// connections are accepted only from nodes that are already in the registry.
-		if p == transport.Reverse || p == transport.Duplex || m.Raft.Ready() {
+		if p == transport.Duplex || m.Raft.Ready() {
 			return m.NotEnrolledError(peer.Node)
 		}
 		return nil

@@ -18,7 +18,6 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/agent/addressbook"
-	"fleet/node/agent/admission"
 	"fleet/node/agent/delivery"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
@@ -219,11 +218,8 @@ func (v *Voter) Start() {
 	})
 	v.run("trust", v.trust.FollowTrust)
 
-	duplex := v.cfg.Transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
+	duplex := v.cfg.Transport.Listener(transport.Duplex)
 	v.run("duplex", func(ctx context.Context) error { return v.Member.RPC.ServeDuplex(ctx, duplex, v.cfg.RPCServer) })
-	v.run("reverse", func(ctx context.Context) error {
-		return v.Member.RPC.ServeReverse(ctx, v.cfg.Transport.Listener(transport.Reverse), admission.PeerOf)
-	})
 
 	v.run("heap", v.limitHeap)
 	v.run("removals", v.trust.FollowRemovals)

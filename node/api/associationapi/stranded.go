@@ -9,12 +9,12 @@ import (
 	"fmt"
 
 	"fleet/node/api/scope"
-	"fleet/node/compat"
 	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
+	"fleet/node/storedreason"
 )
 
-func isDrained(r inventorydb.AssociationReport) bool { return compat.IsDrained(r.Reason) }
+func isDrained(r inventorydb.AssociationReport) bool { return storedreason.IsDrained(r.Reason) }
 
 func isStranded(r inventorydb.AssociationReport) bool { return r.Revision == "" && isDrained(r) }
 

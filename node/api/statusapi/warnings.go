@@ -146,8 +146,8 @@ func unstableWarnings(cluster *clusterview.View, nodes []*fleet.Node) []fleet.Wa
 	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
 }
 
-// memberWarnings warns about the visible quorum members that are unreachable, have a certificate
-// that expires soon, or support a lower feature level than another member.
+// memberWarnings warns about the visible quorum members that are unreachable, or support a lower
+// feature level than another member.
 func memberWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.Store
@@ -157,10 +157,7 @@ func memberWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning 
 	for _, server := range servers {
 		switch {
 		case server.Reachable:
-			left := server.Expires.Sub(cluster.Now)
-			if !server.Expires.IsZero() && left < statewriter.CertificateWarning {
-				all = append(all, statewriter.CertificateExpiryWarning(clusterview.HostName(store, server.ID), left))
-			}
+			continue
 		case slices.Contains(cluster.Seen[server.ID].Warnings, fleet.WarnQuorumStore):
 			// Its agent has reported why it does not vote: its Raft store is unusable.
 			all = append(all, warning.OtherStoreRefused.With(store.NodeName(server.ID)))

@@ -13,7 +13,6 @@ import (
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/snapshots"
 	"fleet/node/spec/snapshot"
 )
 
@@ -70,7 +69,7 @@ func signerPut(env *cmdenv.Env, c *cli.Context) error {
 	return env.WithClient(c, func(api *client.Client) error {
 		// This only checks that the voters support signers, so an unreadable one does not matter.
 		listing, _ := operator.WithOmissions(c.Context)
-		if _, err := snapshots.Stored(listing, api, fleet.BundleSignerType); err != nil {
+		if _, err := definitions.AllReadable(listing, api, fleet.BundleSignerType); err != nil {
 			return err
 		}
 
@@ -84,7 +83,7 @@ func signerPut(env *cmdenv.Env, c *cli.Context) error {
 }
 
 func signerLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	all, err := snapshots.Stored(c.Context, api, fleet.BundleSignerType)
+	all, err := definitions.AllReadable(c.Context, api, fleet.BundleSignerType)
 	if err != nil {
 		return err
 	}

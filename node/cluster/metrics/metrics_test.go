@@ -83,12 +83,12 @@ func TestHealth(t *testing.T) {
 		status int
 		want   string
 	}{
-		{fleet.HealthOf(3, 3, true), 200, "OK: 3 of 3 voters answer\n"},
-		{fleet.HealthOf(5, 4, true), 200, "OK: 4 of 5 voters answer\n"},
-		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters answer: one less and nothing can be decided\n"},
-		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters answer: one less and nothing can be decided\n"},
-		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters answer: nothing can be decided\n"},
-		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters answer, and none leads: nothing can be decided now\n"},
+		{fleet.HealthOf(3, 3, true), 200, "OK: 3 of 3 voters reachable\n"},
+		{fleet.HealthOf(5, 4, true), 200, "OK: 4 of 5 voters reachable\n"},
+		{fleet.HealthOf(3, 2, true), 200, "WARNING: 2 of 3 voters reachable: if one fails, you cannot run commands\n"},
+		{fleet.HealthOf(1, 1, true), 200, "WARNING: 1 of 1 voters reachable: if one fails, you cannot run commands\n"},
+		{fleet.HealthOf(3, 1, true), 503, "CRITICAL: 1 of 3 voters reachable: no quorum, so you cannot run commands\n"},
+		{fleet.HealthOf(3, 3, false), 503, "CRITICAL: 3 of 3 voters reachable, but there is no leader, so you cannot run commands\n"},
 	} {
 		server := httptest.NewServer(handler(nil, host{c.health, []fleet.Warning{{Code: "DiskFull"}}}))
 		if status, text := get(t, server, "/health"); status != c.status || text != c.want {
@@ -100,9 +100,9 @@ func TestHealth(t *testing.T) {
 
 func TestStrictHealth(t *testing.T) {
 	for want, h := range map[string]host{
-		"200 OK: 3 of 3 voters answer\n":                                    {health: fleet.HealthOf(3, 3, true)},
-		"503 CRITICAL: 1 of 3 voters answer: nothing can be decided\n":      {health: fleet.HealthOf(3, 1, true)},
-		"503 WARNING: 3 of 3 voters answer; warnings: QuorumStoreRefused\n": {fleet.HealthOf(3, 3, true), []fleet.Warning{{Code: "QuorumStoreRefused"}}},
+		"200 OK: 3 of 3 voters reachable\n":                                              {health: fleet.HealthOf(3, 3, true)},
+		"503 CRITICAL: 1 of 3 voters reachable: no quorum, so you cannot run commands\n": {health: fleet.HealthOf(3, 1, true)},
+		"503 WARNING: 3 of 3 voters reachable; warnings: QuorumStoreRefused\n":           {fleet.HealthOf(3, 3, true), []fleet.Warning{{Code: "QuorumStoreRefused"}}},
 	} {
 		server := httptest.NewServer(handler(nil, h))
 		if status, text := get(t, server, "/health/strict"); fmt.Sprint(status, " ", text) != want {

@@ -21,7 +21,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -329,16 +328,4 @@ func (w *Writer) awaitNewVoters(ctx context.Context, next *identity.Trust) error
 		}
 	}
 	return nil
-}
-
-// CertificateWarning is how long before a quorum certificate expires the warning starts.
-// Only releases before 0.5.0 enforce the date, but any client may still run one.
-const CertificateWarning = 60 * 24 * time.Hour
-
-// CertificateExpiryWarning returns the warning for an expiring or expired quorum certificate.
-func CertificateExpiryWarning(name string, left time.Duration) fleet.Warning {
-	if left < 0 {
-		return warning.QuorumCertificateExpired.With(name)
-	}
-	return warning.QuorumCertificateExpiring.With(name, int(left.Hours()/24))
 }

@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/schedule"
 	"fleet/node/spec/window"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -20,15 +18,6 @@ func Calendar(v state.View, version *fleet.DefinitionVersion) (*fleet.Window, *w
 	}
 	calendar, err := window.CalendarOf(w, window.Since(version.Attributes, version.Stamp))
 	return w, calendar, err
-}
-
-// CheckSchedule rejects a schedule expression that voters below entry.Level6 cannot read.
-func CheckSchedule(v state.View, expression string) error {
-	if v.Features() < entry.Level6 && schedule.Extended(expression) {
-		return fleet.Errorf(fleet.Conflict, "the schedule %.80q requires release 0.4.0 on all voters", expression).
-			WithHint("upgrade them: fleet upgrade --help")
-	}
-	return nil
 }
 
 // NextDue returns the first scheduled time of a window that has no record yet, or zero. It is

@@ -23,7 +23,6 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
-	"fleet/raftfsm/state"
 )
 
 // Host is the quorum member that stores the output.
@@ -36,7 +35,6 @@ type Host interface {
 	TrustChanged() <-chan struct{}
 	QuorumRPC() *rpc.Client
 	Blobs() *blob.Store
-	Store() *state.Store
 	Now() time.Time
 	Log(component string) *slog.Logger
 }

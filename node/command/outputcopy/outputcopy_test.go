@@ -18,8 +18,6 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/node/system/blob"
-	"fleet/raftfsm"
-	"fleet/raftfsm/state"
 )
 
 // voter is a minimal fake host with a Replicator.
@@ -39,7 +37,6 @@ func (v *voter) Name() string                    { return string(v.id) }
 func (v *voter) NameOf(node fleet.NodeID) string { return string(node) }
 func (v *voter) TrustChanged() <-chan struct{}   { return nil }
 func (v *voter) Blobs() *blob.Store              { return v.blobs }
-func (v *voter) Store() *state.Store             { return raftfsm.New("fleet").Store() }
 func (v *voter) Now() time.Time                  { return time.Now() }
 func (v *voter) Log(string) *slog.Logger         { return slog.New(slog.DiscardHandler) }
 

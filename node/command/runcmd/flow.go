@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/compat"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/storedreason"
 )
 
 // This file decides how a document proceeds, without any I/O. For each step, outcomeWithoutRunning
@@ -261,7 +261,7 @@ func noteOutputCut(whole Outcome, outcomes []Outcome) Outcome {
 	}
 
 	signedPart := truncateText(whole.Reason, maxReason) // the rest does not fit in the result
-	if !compat.MentionsCutOutput(signedPart) {
+	if !storedreason.MentionsCutOutput(signedPart) {
 		whole.Reason = truncateText(whole.Reason, maxReason-len(note)) + note
 	}
 	return whole.with(fleet.OutputCut)

@@ -9,9 +9,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/storedreason"
 	"fleet/raftfsm/state"
 )
 
@@ -194,7 +194,7 @@ func (q *queryRun) applyDoubts(u *fleet.UnknownFacts) {
 	}
 
 	// A doubt about exposure or hardening also replaces the general problem of an unsupported collector.
-	replaceable := u.Problem == "" || compat.IsUnsupported(u.Problem)
+	replaceable := u.Problem == "" || storedreason.IsUnsupported(u.Problem)
 	if why := q.doubts[u.InstanceId]; why != "" && replaceable {
 		u.Problem = why
 		u.Current = true

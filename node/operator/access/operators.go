@@ -62,15 +62,7 @@ func findOperatorRecord(ctx context.Context, api *client.Client, name string) (*
 		WithHint("list them with: fleet operator ls; add one with: fleet operator add")
 }
 
-func findOperator(ctx context.Context, api *client.Client, name string) (*fleet.OperatorView, error) {
-	record, err := findOperatorRecord(ctx, api, name)
-	if err != nil {
-		return nil, err
-	}
-	return &record.View, nil
-}
-
-// findOperatorToReplace is findOperator, but fails if PutOperator would drop a field that a newer
+// findOperatorToReplace returns an operator, but fails if PutOperator would drop a field that a newer
 // release stored.
 func findOperatorToReplace(ctx context.Context, api *client.Client, name string) (*fleet.OperatorView, error) {
 	record, err := findOperatorRecord(ctx, api, name)

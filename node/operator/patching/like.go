@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/operator"
@@ -22,6 +21,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/patchspec"
+	"fleet/node/storedreason"
 )
 
 // referenceHost is a host with the newest installed version of each package, by name.arch.
@@ -80,7 +80,7 @@ func (set *Set) Versions(ctx context.Context, api *client.Client) ([]string, err
 // ignoreChangedApprovals clears r.Stale if its cause is a newly approved patch or another snapshot.
 // Those affect which patches are missing, but not which versions are installed. r may be nil.
 func ignoreChangedApprovals(r *patchspec.Report) {
-	if r != nil && (compat.IsNewlyApproved(r.Stale) || r.OtherSnapshot) {
+	if r != nil && (storedreason.IsNewlyApproved(r.Stale) || r.OtherSnapshot) {
 		r.Stale = ""
 	}
 }
@@ -103,7 +103,7 @@ func checkReferenceHost(h *Host) error {
 	}
 
 	problem := cmp.Or(h.Report.Drained, h.Report.Error)
-	if h.Report.Operation == patchspec.Install && problem != "" && !compat.IsNewlyApproved(problem) {
+	if h.Report.Operation == patchspec.Install && problem != "" && !storedreason.IsNewlyApproved(problem) {
 		return errUnusableReference(h, "failed its last installation: "+problem)
 	}
 	return nil

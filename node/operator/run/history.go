@@ -2,7 +2,6 @@ package run
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -142,22 +141,6 @@ func OwnRunning(ctx context.Context, api *client.Client, limit int) ([]ssm.Comma
 		return nil, err
 	}
 	return all.Commands, nil
-}
-
-// UseOperatorFilter reports whether err is from a voter that is too old for the ssm.PersonFilter
-// in req. If so, it replaces that with the filter Operator.
-func UseOperatorFilter(req *ssm.ListCommandsRequest, err error) bool {
-	if e, ok := errors.AsType[*fleet.Error](err); !ok || e.Code != ssm.InvalidFilterKey {
-		return false
-	}
-	i := slices.IndexFunc(req.Filters, func(f ssm.CommandFilter) bool { return f.Key == ssm.PersonFilter })
-	if i < 0 {
-		return false
-	}
-
-	req.Filters = slices.Clone(req.Filters)
-	req.Filters[i].Key = "Operator"
-	return true
 }
 
 // StatusesOn returns how some commands went on one host, by their IDs. A command's own status is

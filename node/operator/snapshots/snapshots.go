@@ -46,11 +46,6 @@ func (v *View) Complete() (ids []fleet.NodeID) {
 	return ids
 }
 
-// Stored returns the readable definitions of a type, with their contents; see definitions.Readable.
-func Stored(ctx context.Context, api *client.Client, typ string) ([]fleet.DefinitionView, error) {
-	return definitions.AllReadable(ctx, api, typ)
-}
-
 // List returns all snapshots, newest first.
 func List(ctx context.Context, api *client.Client) ([]*View, error) {
 	stored, err := definitions.AllReadable(ctx, api, fleet.SnapshotType)

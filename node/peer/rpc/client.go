@@ -64,15 +64,14 @@ func (t Target) String() string { return t.Role.String() + " " + t.Node.String()
 // them when they are idle, broken or the least recently used of too many. It
 // is safe for concurrent use; Close ends it.
 type Client struct {
-	table      map[string]Method
-	dial       func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)
-	transport  *http.Transport // for dialed connections
-	back       *http.Transport // for connections that hosts opened; see reverse.go
-	backDuplex *http.Transport // like back, but without pings, which a duplex connection does itself
-	relays     func() []fleet.NodeID
-	ctx        context.Context // canceled by Close, which aborts dials
-	cancel     context.CancelFunc
-	work       sync.WaitGroup // dials and closes under way
+	table     map[string]Method
+	dial      func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error)
+	transport *http.Transport // for dialed connections
+	back      *http.Transport // for connections that hosts opened; see reverse.go
+	relays    func() []fleet.NodeID
+	ctx       context.Context // canceled by Close, which aborts dials
+	cancel    context.CancelFunc
+	work      sync.WaitGroup // dials and closes under way
 
 	mu    sync.Mutex             // guards what follows
 	conns map[Target]*peerConn   // the connection that new calls use
@@ -114,8 +113,7 @@ func newClient(methods []Method, dial func(context.Context, fleet.NodeID, fleet.
 	c.back = newTransport(neverIdle, func(ctx context.Context) (net.Conn, error) {
 		return ctx.Value(connKey{}).(net.Conn), nil
 	})
-	c.backDuplex = c.back.Clone()
-	c.backDuplex.HTTP2.SendPingTimeout = noPings
+	c.back.HTTP2.SendPingTimeout = noPings // a duplex connection sends its own
 	return c
 }
 

@@ -23,8 +23,9 @@ import (
 // leaves room for cancelled calls that have not returned yet.
 const maxDuplexCalls = 2 * maxConcurrentStreams
 
-// ServeDuplex is like ServeReverse, but accepts duplex connections, and serves the hosts'
-// calls on them with s. It returns after those calls have finished.
+// ServeDuplex accepts the connections that hosts open until ctx is done, and then closes l. A host's
+// newest connection replaces its older one. It serves the hosts' calls with s, and returns after those
+// have finished.
 func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	defer work.wait()
@@ -48,7 +49,7 @@ func (c *Client) adoptDuplex(ctx context.Context, work *service, conn net.Conn, 
 		cancelCalls()
 		go c.retire(pc) // in the background, because HTTP/2 may hold locks that a holder of c.mu waits for
 	})
-	pc.conn = &sessionCaller{duplex: pc.duplex, transport: c.backDuplex}
+	pc.conn = &sessionCaller{duplex: pc.duplex, transport: c.back}
 	close(pc.ready)
 
 	c.all[pc] = struct{}{}

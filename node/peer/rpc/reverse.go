@@ -15,8 +15,8 @@ import (
 )
 
 // This file manages reverse connections, which let a quorum member (a Raft voter) call a host
-// without dialing it. The host opens the connection (transport.Reverse), but the member is the
-// HTTP/2 client on it. routes.go chooses between such a connection, a dial and a relay.
+// without dialing it. The host opens the connection (transport.Duplex), but the member is the
+// HTTP/2 client in it. routes.go chooses between such a connection, a dial and a relay.
 //
 // As in Nomad, a connection that the host opened is preferred to dialing. Calls do not wait
 // for a handshake or for a firewall that silently drops packets, and a leader of thousands of
@@ -24,13 +24,6 @@ import (
 // open. So a call that gets no response within half of its timeout tries another route and
 // marks the connection as suspect, after which other routes are tried first. Pings close a
 // dead connection within 30 seconds. Duplicate calls are harmless; see the package comment.
-
-// ServeReverse accepts the connections that hosts open until ctx is done, and then closes l.
-// peer identifies the host of a connection; a host's newest connection replaces its older one.
-// Close closes the connections.
-func (c *Client) ServeReverse(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool)) error {
-	return serveOpened(ctx, l, peer, c.adopt)
-}
 
 // serveOpened passes the connections that hosts open to adopt, and closes those that it declines.
 func serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), adopt func(net.Conn, identity.Peer) bool) error {
@@ -56,64 +49,15 @@ func serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (ident
 	}
 }
 
-// adopt registers a connection as the route to the host that opened it. It returns false if
-// the client is closed.
-func (c *Client) adopt(conn net.Conn, host identity.Peer) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return false
-	}
-
-	pc := &peerConn{target: Agent(host.Node), ready: make(chan struct{})}
-	c.all[pc] = struct{}{}
-	c.work.Go(func() { c.openReverse(pc, conn) })
-	return true
-}
-
 // afterRunningCalls makes retireLocked close a connection only once its calls have finished.
 const afterRunningCalls = false
 
-// openReverse starts HTTP/2 on a connection that a host opened, and makes it the route to that host.
-func (c *Client) openReverse(pc *peerConn, conn net.Conn) {
-	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
-	defer cancel()
-	client, err := startHTTP(ctx, c.back, conn)
-	if err != nil {
-		_ = conn.Close() // lets the peer see that setup failed
-		c.finishReverseSetup(pc, nil, err)
-		return
-	}
-
-	c.finishReverseSetup(pc, client, nil)
-	c.watch(pc, client)
-}
-
-// startHTTP starts an HTTP/2 client on an open connection. transport is Client.back or backDuplex,
-// which do not dial. They take the connection from the context.
+// startHTTP starts an HTTP/2 client on an open connection. transport is Client.back, which does not
+// dial, but takes the connection from the context.
 func startHTTP(ctx context.Context, transport *http.Transport, conn net.Conn) (*http.ClientConn, error) {
 	const unusedAddress = "peer:1"
 	ctx = context.WithValue(ctx, connKey{}, conn)
 	return transport.NewClientConn(ctx, "http", unusedAddress)
-}
-
-// finishReverseSetup records the result of starting HTTP/2. After a success, the connection
-// replaces the host's previous one.
-func (c *Client) finishReverseSetup(pc *peerConn, conn httpConn, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	pc.conn, pc.err = conn, err
-	close(pc.ready)
-
-	if err != nil {
-		delete(c.all, pc)
-	} else if c.ctx.Err() == nil {
-		c.replaceReverseLocked(pc)
-	}
-
-	// Client.Close skips connections that are not ready, so it may have missed this one.
-	clientClosed := c.ctx.Err() != nil
-	c.closeIfDoneLocked(pc, clientClosed)
 }
 
 // replaceReverseLocked makes a connection the route to the host that opened it.

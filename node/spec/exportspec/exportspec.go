@@ -17,7 +17,6 @@ type ExportOptions struct {
 	Add     []string          `json:"Add,omitempty"`     // packages to install, as NAME or NAME=VERSION
 	Skip    []string          `json:"Skip,omitempty"`    // see snapshot.Skips
 	Mirrors map[string]string `json:"Mirrors,omitempty"` // where to download instead, by the start of a URL
-	Undo    bool              `json:"Undo,omitempty"`    // read only by release 0.4.0; later ones always get the replaced versions
 
 	// An export warns of a repository that this machine does not have, unless its URL is below one
 	// in Allow, or AllowAll is set. With KnownOnly, it fails with an UnfamiliarError instead.

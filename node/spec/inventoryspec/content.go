@@ -14,10 +14,10 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/wire"
+	"fleet/node/storedreason"
 )
 
 // Limits of one report part. They match those of AWS, except for the byte sizes.
@@ -191,7 +191,7 @@ func Sanitize[T ~string | ~[]byte](b T) string {
 
 // ErrUnsupported is returned by a collector that does not work on this kind of host. It
 // distinguishes "unknown" from an empty result.
-var ErrUnsupported = errors.New(compat.UnsupportedPrefix)
+var ErrUnsupported = errors.New(storedreason.UnsupportedPrefix)
 
 // Part is a report's entry for one type.
 type Part struct {
@@ -203,4 +203,4 @@ type Part struct {
 }
 
 // Unsupported reports whether this kind of host cannot collect the type.
-func (p Part) Unsupported() bool { return compat.IsUnsupported(p.Problem) }
+func (p Part) Unsupported() bool { return storedreason.IsUnsupported(p.Problem) }

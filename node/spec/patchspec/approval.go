@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/compat"
 	"fleet/node/spec/definition"
+	"fleet/node/storedreason"
 )
 
 // Update returns the package, architecture and version that a reported patch offers.
@@ -19,12 +19,12 @@ func (patch *Patch) Update() (name, arch, version string) {
 // Approval returns SSM's DeploymentStatus of a patch that a scan with b reported, or "" if b
 // neither approves nor rejects it. from is the day on which a pending approval takes effect.
 func (patch *Patch) Approval(b *definition.Baseline) (status string, from time.Time) {
-	if day, pending := compat.ApprovalDay(patch.Reason); pending {
+	if day, pending := storedreason.ApprovalDay(patch.Reason); pending {
 		return "PENDING_APPROVAL", day
 	}
 
 	switch {
-	case compat.IsRejected(patch.Reason):
+	case storedreason.IsRejected(patch.Reason):
 		status = "EXPLICIT_REJECTED"
 	case patch.Level == "": // an approval would have given it a compliance level
 		status = ""

@@ -1,6 +1,6 @@
 package patchspec
 
-import "fleet/node/compat"
+import "fleet/node/storedreason"
 
 // Classifications of security updates.
 const (
@@ -15,10 +15,10 @@ const (
 	UnavailableReason   = "no source offers the fixed version"
 	NoMetapackageReason = "no metapackage updates this kernel; install one such as linux-image-amd64 or linux-image-generic"
 	SourcesUnreadReason = "the sources could not be read"
-	RejectedReason      = compat.RejectedPrefix
+	RejectedReason      = storedreason.RejectedPrefix
 	UnapprovedReason    = "not approved"
 	Unlisted            = "not in the list of this installation"
-	ApprovedFromPrefix  = compat.ApprovedFromPrefix // followed by a date
+	ApprovedFromPrefix  = storedreason.ApprovedFromPrefix // followed by a date
 
 	// Only on Windows.
 	HiddenReason  = "hidden on this host"

@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
@@ -30,7 +29,7 @@ const (
 // PackageCheckParameter marks a command that only checks a software package. fleet adds it, but
 // isAddedByFleet must not list it: voters of release 0.4.0 do not, and all voters must reach the same
 // decision. From feature level 7, it is instead removed from a Request before the check.
-const PackageCheckParameter = compat.PackageCheckMarker
+const PackageCheckParameter = fleet.PackageCheckMarker
 
 // SecretMark starts the text that a host replaces with a secret.
 const SecretMark = "{{fleet-secret:"
@@ -38,7 +37,7 @@ const SecretMark = "{{fleet-secret:"
 // isAddedByFleet reports whether fleet itself adds a parameter to commands, so that rules need not list it.
 func isAddedByFleet(parameter string) bool {
 	switch parameter {
-	case CarriedDocuments, CarriedParameters, CarriedTypes, compat.ValuesMarker, compat.CheckMarker, "FleetAssociation":
+	case CarriedDocuments, CarriedParameters, CarriedTypes, fleet.ValuesMarker, fleet.CheckMarker, "FleetAssociation":
 		return true
 	}
 	return false

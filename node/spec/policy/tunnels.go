@@ -10,13 +10,12 @@ import (
 	"strconv"
 	"strings"
 
-	"fleet/node/compat"
 	"fleet/node/fleet"
 )
 
 // TunnelsParameter lists the only destinations of a session. The session document does not declare
 // it, so hosts and voters below feature level 6 reject the session instead of opening a shell.
-const TunnelsParameter = compat.TunnelsMarker
+const TunnelsParameter = fleet.TunnelsMarker
 
 // tunnelPattern matches NAME:PORT or [IPv6]:PORT in lower case, or the absolute path of a Unix socket.
 var tunnelPattern = pattern(`^(([a-z0-9_][a-z0-9_.-]{0,252}|\[[0-9a-f:.]{2,45}\]):[1-9][0-9]{0,4}|/[^\x00-\x20\x7f*?,]{1,107})$`)

@@ -183,15 +183,10 @@ func (r *reader) literalItems(at document.Spot, v any) []any {
 	return items
 }
 
-// checkLabel checks that a tag can be stored as a host label. If its key must be translated, as
-// "Patch Group" is to PatchGroup, it also marks the runbook as too new for release 0.3.0.
+// checkLabel checks that a tag can be stored as a host label.
 func (r *reader) checkLabel(at document.Spot, key, value any) {
 	tagKey := textOrPlaceholder(key)
 	labelKey := tagkey.Either(tagKey)
-	if labelKey != tagKey {
-		r.rb.Extended = true
-	}
-
 	if err := tagkey.CheckSettable(tagKey); err != nil {
 		r.Fail(at, "%v", err)
 		return

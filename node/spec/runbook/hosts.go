@@ -191,20 +191,6 @@ func (e *evaluator) addResourceGroup(h *Hosts, t target) {
 // HostResourceTypes are the resource types of a resource group that include hosts.
 var HostResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instance", "AWS::AllSupported"}
 
-// extendsTargets reports whether a step has Targets that release 0.3.0 rejects.
-func (s *Step) extendsTargets() bool {
-	// References have no values before a run, so each gets a placeholder.
-	anyValue := func(string) (Value, error) { return Value{Data: "x"}, nil }
-	accepts := func(e *evaluator) bool {
-		e.targetHosts(e.targets(s))
-		return e.err == nil
-	}
-
-	current := &evaluator{scope: anyValue}
-	legacy := &evaluator{scope: anyValue, basicTargets: true}
-	return accepts(current) && !accepts(legacy)
-}
-
 // host evaluates an ID, name or node set. The less trusted the value, the less it can select: a
 // person can use any form, an event or stored data only an ID, and a host's output nothing.
 func (e *evaluator) host(input any) string {

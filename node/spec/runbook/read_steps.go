@@ -103,16 +103,7 @@ func (r *reader) readStep(at document.Spot, v any, loop *Step) *Step {
 	r.readStepOutputs(s)
 
 	// One such step marks the whole runbook as needing a newer release.
-	r.rb.Extended = r.rb.Extended || s.usesNewerFeature(m)
 	return s
-}
-
-// usesNewerFeature reports whether a step, with these keys as written, has something that
-// release 0.3.0 rejects.
-func (s *Step) usesNewerFeature(keys map[string]any) bool {
-	newerKey := keys["isCleanup"] != nil || s.Inputs["Strict"] != nil
-	newerAction := s.Action == ActionLock || s.Action == ActionTags || s.Inputs["Api"] == DescribeEC2
-	return newerKey || newerAction || s.extendsTargets()
 }
 
 // readIsCleanup reads isCleanup, which the steps of a loop inherit.

@@ -79,8 +79,6 @@ type Runbook struct {
 	Triggers        []Trigger
 	FollowDocuments bool // use current instead of pinned documents and runbooks, even when running as the owner
 
-	Extended bool // a step has something that release 0.3.0 rejects, such as ActionLock or isCleanup
-
 	// relaxed has the original declarations of the Parameters that lost their default and constraints.
 	relaxed map[string]document.Parameter
 }

@@ -31,17 +31,3 @@ func TestStrictScripts(t *testing.T) {
 		}
 	}
 }
-
-func TestExtended(t *testing.T) {
-	for step, want := range map[string]bool{
-		"'aws:pause'":                     false,
-		"'aws:pause', isCleanup: false":   true,
-		"'fleet:lock', inputs: {Name: x}": true,
-		"'aws:runCommand', inputs: {DocumentName: d, InstanceIds: [a], Strict: false}": true,
-	} {
-		rb, err := Parse([]byte("schemaVersion: '0.3'\nmainSteps: [{name: a, action: " + step + "}]"))
-		if testcheck.NoError(t, err); rb.Extended != want {
-			t.Errorf("%s: Extended is %v", step, rb.Extended)
-		}
-	}
-}

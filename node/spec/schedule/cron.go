@@ -5,9 +5,6 @@ package schedule
 //	[second] minute hour day-of-month month day-of-week [year]
 //
 // Exactly one of the two day fields is "?", which means unused. days.go parses the other one.
-//
-// Releases before 0.4.0 accept less syntax. The parser sets s.extended wherever it accepts something
-// that they reject, so that Extended can report it.
 
 import (
 	"slices"
@@ -45,7 +42,6 @@ func (s *Schedule) cronFields(text string) ([]string, error) {
 	sixWithoutYear := len(f) == 6 && (f[3] == "?" || f[5] == "?")
 	if fiveWithoutYear || sixWithoutYear {
 		f = append(f, "*")
-		s.extended = true
 	}
 
 	if len(f) == 7 {
@@ -54,9 +50,6 @@ func (s *Schedule) cronFields(text string) ([]string, error) {
 			return nil, secondField.errInvalidItem(f[0])
 		}
 		s.second = second
-		if f[0] != "0" {
-			s.extended = true
-		}
 		f = f[1:]
 	}
 
@@ -99,9 +92,6 @@ func (s *Schedule) parseCron(text string) error {
 	if err := s.checkRate(text); err != nil {
 		return err
 	}
-	if s.hasCloseTimes() {
-		s.extended = true
-	}
 
 	if weekdays == "?" {
 		s.onDay, err = s.parseMonthDays(monthDays)
@@ -128,18 +118,6 @@ func (s *Schedule) checkRate(text string) error {
 	return nil
 }
 
-// hasCloseTimes reports whether two due times of one day are less than minRate apart. That can
-// happen despite checkRate: with the minutes */7, :00 follows :56.
-func (s *Schedule) hasCloseTimes() bool {
-	times := s.timesOfDay()
-	for i := 1; i < len(times); i++ {
-		if times[i]-times[i-1] < minRate {
-			return true
-		}
-	}
-	return false
-}
-
 func (f *field) errInvalidItem(item string) error {
 	if f.names != nil {
 		first, last := f.names[0], f.names[len(f.names)-1]
@@ -155,7 +133,6 @@ func (s *Schedule) add(f field, item string, to *set) error {
 	span, step, stepped := strings.Cut(item, "/")
 	if span == "" && stepped {
 		span = "*"
-		s.extended = true
 	}
 	first, last, ok := f.bounds(span, stepped)
 	if !ok {
@@ -169,7 +146,6 @@ func (s *Schedule) add(f field, item string, to *set) error {
 			return fleet.Errorf(fleet.Invalid, "range of years %.40q ends before it starts", item)
 		}
 		last += size
-		s.extended = true
 	}
 
 	by := 1

@@ -3,8 +3,6 @@ package schedule
 // This file parses the two day fields of a cron expression. Unlike the other fields, they can name
 // days that depend on the month, such as its last Friday. Each is therefore parsed into a function
 // that tests a date, which is given as midnight UTC.
-//
-// s.extended records syntax that releases before 0.4.0 reject.
 
 import (
 	"slices"
@@ -45,9 +43,6 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 		if m := lastDayForm.FindStringSubmatch(item); m != nil {
 			daysBeforeLast, _ := strconv.Atoi(m[1]) // 0 if it is absent
 			movable = append(movable, movableDay{n: -daysBeforeLast, nearestWeekday: m[2] == "W"})
-			if item != "L" {
-				s.extended = true
-			}
 			continue
 		}
 

@@ -17,7 +17,6 @@ package schedule
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 	_ "time/tzdata" // minimal hosts may lack a time zone database
 
@@ -44,7 +43,6 @@ type Schedule struct {
 	dueInRepeatedHour            bool                     // a time that repeats when clocks are set back is due twice
 	onDay                        func(day time.Time) bool // matches the day-of-month or day-of-week field
 	offset                       int                      // days from a matching date to the due date
-	extended                     bool                     // see Extended
 }
 
 // set is the values that a field allows, indexed by value. Years are the largest values of any field.
@@ -98,16 +96,6 @@ func Cron(fields string, zone *time.Location, offset int) (*Schedule, error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// Extended reports whether an expression is a valid cron expression that releases before 0.4.0
-// reject: one with a range that wraps, LW, L-n, a step without a start, no year, a second other
-// than 0, or times less than five minutes apart.
-func Extended(expression string) bool {
-	_, fields, _ := strings.Cut(strings.ToUpper(expression), "(")
-	fields, _, _ = strings.Cut(fields, ")")
-	s, err := Cron(fields, time.UTC, 0)
-	return err == nil && s.extended
 }
 
 // Zone returns the time zone with an IANA name. The empty name is UTC.

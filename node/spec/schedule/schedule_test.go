@@ -88,20 +88,6 @@ func TestNext(t *testing.T) {
 	}
 }
 
-func TestExtended(t *testing.T) {
-	for expression, want := range map[string]bool{
-		"cron(0 22-2 * * ? *)": true, " CRON ( 0 0 2 ? * fri-mon * )": true, "cron(0 2 1,lw * ? *)": true, "cron(0 2 L-0 * ? *)": true,
-		"cron(0 2 30-2 * ? *)": true, "cron(50-10/10 2 * * ? *)": true, "cron(0 2 1 NOV-FEB ? *)": true,
-		"cron(0 9 */7 * ?)": true, "cron(/30 * ? * THU *)": true, "cron(0 0 2 ? * SUN)": true, "cron(00 0 2 * * ? *)": true, "cron(0,57 * * * ? *)": true,
-		"cron(0 0/5 * * * ? *)": false, "cron(0,57 2 * * ? *)": false,
-		"cron(0 2-22 L,15W * ? *)": false, "cron(0 2 ? * MON-FRI,6L,L *)": false, "rate(1 day)": false, "boot": false, "": false,
-	} {
-		if got := Extended(expression); got != want {
-			t.Errorf("%q: %t, want %t", expression, got, want)
-		}
-	}
-}
-
 func TestRefusals(t *testing.T) {
 	for expression, want := range map[string]string{
 		"":                          "invalid schedule",

@@ -42,11 +42,6 @@ func DefaultOf(hostLabels map[string]string, fleetDefault string) string {
 	return name
 }
 
-var beforeSnapshots = lazyregexp.New(`^v?0\.[0-3]\.`)
-
-// Ignores reports whether a release of the agent ignores its default snapshot.
-func Ignores(release string) bool { return beforeSnapshots.MatchString(release) }
-
 // Limits and defaults.
 const (
 	Max       = 100 // snapshots, labels or signers in a fleet

@@ -166,9 +166,6 @@ var (
 		"{type} {name} will fail: {cause}", "store the package, or change {type} {name}")
 	PackageUnknown = PackageMissing.variant("{type} {name} uninstalls the package {package}, which the fleet does not know",
 		"check the name in {type} {name}")
-	PackageCheckUnsafe = define("PackageCheckUnsafe", Problem, "A check can change a software package",
-		"{type} {name} checks a software package, which hosts older than 0.5.0 install or uninstall instead",
-		"upgrade all voters: fleet upgrade --help")
 	PersonalAccountOpen = define("PersonalAccountOpen", Problem, "A personal account has more access than its sessions need",
 		"cannot lock a personal account or remove its groups: {cause}", "fix the cause on this host; the agent keeps trying")
 	PinOutdated = define("PinOutdated", Notice, "A pinned document has a newer default",
@@ -177,11 +174,6 @@ var (
 		"to use the current versions, put or apply runbook {runbook} again, and then {type} {name}")
 	PortClosed = define("PortClosed", Problem, "A future voter cannot be reached directly",
 		"{cause}", "{steps}")
-	QuorumCertificateExpiring = define("QuorumCertificateExpiring", Critical, "A voter's certificate expires soon",
-		"the quorum certificate of {host} expires in {count} days; after that, hosts and clients older than 0.5.0 cannot connect to it",
-		"fleet quorum renew --root-key FILE")
-	QuorumCertificateExpired = QuorumCertificateExpiring.variant("the quorum certificate of {host} has expired, so hosts and clients older than 0.5.0 cannot connect to it",
-		"fleet quorum renew --root-key FILE; without a quorum, stop fleet on each voter, run fleet quorum renew --here --root-key FILE there, and start it again")
 	QuorumDiskSlow = define("QuorumDiskSlow", Problem, "A voter's disk is slow",
 		"disk writes on this voter take {duration} each, which slows down commits and leader elections",
 		"check what else is using this disk, or move {directory} to a faster one")

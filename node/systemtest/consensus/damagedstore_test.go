@@ -166,7 +166,7 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 		m := f.Nodes[f.AwaitLeader()].Voter()
 		trust := m.Trust()
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
-		ask := func() error { return m.Member.AdmitAgent(transport.Reverse, stranger, trust, time.Now()) }
+		ask := func() error { return m.Member.AdmitAgent(transport.Duplex, stranger, trust, time.Now()) }
 
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {
 			t.Errorf("the leader returned %v, want a not-enrolled error", err)
