@@ -3,7 +3,6 @@ package associations
 import (
 	"testing"
 
-	"fleet/node/document"
 	"fleet/node/fleet"
 )
 
@@ -15,7 +14,7 @@ func TestOnlyACompleteCheckMeansNoChange(t *testing.T) {
 		{fleet.InvocationEvent{Status: "Success"}, NoChange},
 		{fleet.InvocationEvent{Status: "Success", Stdout: fleet.OutputText{Truncated: true}}, NotChecked},
 		{fleet.InvocationEvent{Status: "Success", OutputError: "deleted"}, NotChecked},
-		{fleet.InvocationEvent{Status: "Failed", Reason: "the document has no parameter " + document.DryRunOnly}, NotChecked},
+		{fleet.InvocationEvent{Status: "Failed", ReasonCode: fleet.HostTooOld}, NotChecked},
 		{fleet.InvocationEvent{Status: "TimedOut", Reason: fleet.ReasonNotDelivered}, NotChecked},
 		{fleet.InvocationEvent{Status: "TimedOut"}, CheckFailed},
 	} {
