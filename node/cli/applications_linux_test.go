@@ -22,7 +22,7 @@ export HOME=$1 FLEET_SOCKET=$1/d/fleet.sock FLEET_CREDENTIAL=$1/acme FLEET_ADDRE
 fleet init --name acme --root-key root.key --credential acme --enroll-only --data-dir d --listen 127.0.0.1:7790 --node-name host1
 fleet agent --data-dir d --listen 127.0.0.1:7790 2>agent.log & agent=$!
 trap 'kill $agent; wait $agent' EXIT
-until fleet status 2>&1 | grep -q 'reached, last answer'; do sleep 0.1; done
+until fleet status 2>&1 | grep -q 'reachable, last response'; do sleep 0.1; done
 fleet param put /app/a=1 /app/b=2 /app/c=3 /app/d=4 /app/e=5 /app/f=6 /app/g=7 /app/h=8 /app/i=9 /app/db/url=postgres://db1 /other/x=1
 printf s3cret | fleet param put /app/password --secret
 fleet param grant /app/ --all --user daemon

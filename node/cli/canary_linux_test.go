@@ -101,7 +101,7 @@ func TestCanary(t *testing.T) {
 		for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 			probe := exec.Command("fleet", "status")
 			probe.Env = env
-			if out, _ := probe.Output(); bytes.Contains(out, []byte("reached, last answer")) {
+			if out, _ := probe.Output(); bytes.Contains(out, []byte("reachable, last response")) {
 				return agent
 			}
 			if time.Since(began) > time.Minute {

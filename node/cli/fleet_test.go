@@ -81,7 +81,7 @@ func TestVerbs(t *testing.T) {
 		code     int
 		out, err string // regular expressions for stdout and stderr
 	}{
-		{"status", 0, `(?s)host +node01.*quorum +reached.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\nadvice   no scheduled backup.*\n$`},
+		{"status", 0, `(?s)host +node01.*quorum +reachable.*nodes +3  3 Online`, `^WARNING  this fleet has one voter.*\n +add two more voters: fleet quorum add.*\nadvice   dev is the only administrator.*\nadvice   no scheduled backup.*\n$`},
 		{"status -o name", 0, `^dev\n$`, ``},
 		{"status -o json", 0, `"LeaderName": "node01"`, ``},
 		{"node ls", 0, `(?s)NAME +ID +ROLE.*node01 .* leader +Online.*node02 .*env=dev`, ``},
@@ -354,7 +354,7 @@ func TestFirstHour(t *testing.T) {
 		probe := newWorld(t)
 		for {
 			code := execute(ctx, probe.Env, []string{"fleet", "status", "--socket", filepath.Join(data, "fleet.sock")})
-			if code == 0 && strings.Contains(probe.stdout.String(), "reached, last answer") && !strings.Contains(probe.stdout.String(), "not reached") {
+			if code == 0 && strings.Contains(probe.stdout.String(), "reachable, last response") && !strings.Contains(probe.stdout.String(), "unreachable; last response") {
 				return
 			}
 			if time.Now().After(deadline) {
@@ -370,7 +370,7 @@ func TestFirstHour(t *testing.T) {
 	host1 := []string{"--data-dir", data(1), "--listen", addr1, "--node-name", "host1", "--enroll-only"}
 	mustFail(64, `root key must not be in the data directory`, append([]string{"init", "--name", "acme", "--root-key", filepath.Join(data(1), "k")}, host1...)...)
 	out := must(append([]string{"init", "--name", "acme", "--root-key", key}, host1...)...)
-	for _, want := range []string{"root key    " + key + "   store it offline", `credential  ~/.config/fleet/acme   yours: operator "`} {
+	for _, want := range []string{"root key    " + key + "   store it offline", `credential  ~/.config/fleet/acme   for operator "`} {
 		if !strings.Contains(out, want) {
 			t.Errorf("init printed\n%s\nwant %s", out, want)
 		}
@@ -406,7 +406,7 @@ func TestFirstHour(t *testing.T) {
 	if shown == "" || !regexp.MustCompile(`host3 .* voter +`+shown).MatchString(w.stderr.String()) {
 		t.Errorf("host3 reports %q, quorum add showed\n%s", shown, w.stderr.String())
 	}
-	if !strings.Contains(w.stderr.String(), "2 voters required to authorize a command; trust version 2") {
+	if !strings.Contains(w.stderr.String(), "2 voters required to authorize a command") {
 		t.Errorf("after two: %s%s", out, w.stderr.String())
 	}
 	if must("quorum", "add", "host3", "--root-key", key, "--yes"); !strings.Contains(w.stderr.String(), "host3 is already a voter") {
@@ -475,7 +475,7 @@ func TestWithoutQuorum(t *testing.T) {
 	var all sync.WaitGroup
 	for args, want := range map[string]string{
 		"quorum ls":             `(?s)node0. .* no .*node0. .* no `,
-		"status --socket /none": `(?s)1 of 3 voters answer`,
+		"status --socket /none": `(?s)1 of 3 voters reachable`,
 		"run --all -- true":     `^$`,
 	} {
 		one := newWorld(t)
@@ -511,7 +511,7 @@ func TestWithoutQuorum(t *testing.T) {
 	for ordinary.run(t, "status") == cmdenv.ExitDone && time.Now().Before(deadline) {
 		time.Sleep(100 * time.Millisecond)
 	}
-	if code := ordinary.run(t, "status"); code != cmdenv.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
+	if code := ordinary.run(t, "status"); code != cmdenv.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "unreachable; last response") ||
 		!strings.Contains(ordinary.stderr.String(), "WARNING  this host cannot reach the quorum") {
 		t.Errorf("status of an ordinary host: exit %d: %s%s", code, ordinary.stdout.String(), ordinary.stderr.String())
 	}

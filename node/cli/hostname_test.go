@@ -20,8 +20,5 @@ func TestNodeShowHasTheMachinesName(t *testing.T) {
 	testcheck.NoError(t, err)
 
 	want := `(?s)^name +node01\n.*\nhostname +` + regexp.QuoteMeta(hostname) + `\n$`
-	w.check(t, cmdenv.ExitDone, want, `^$`, "node", "show", "node01")
-
-	w.OutTTY = true
 	w.check(t, cmdenv.ExitDone, want, `fleet node rename mi-`, "node", "show", "node01")
 }

@@ -42,9 +42,7 @@ func TestCommandLsHidesSessions(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	w.succeeds(t, "run", "--all", "--", "echo typed")
 	w.succeeds(t, "exec", "node01", "--", "true")
-	w.check(t, 0, `Fleet-Session`, `^$`, "command", "ls")
 
-	w.OutTTY = true
 	w.check(t, 0, `^.*COMMAND.*\n.*echo typed.*\n$`, `1 row .* --all`, "command", "ls", "--limit", "1")
 	for _, flag := range []string{"--all", "--document=Fleet-Session", "--output=json"} {
 		w.check(t, 0, `Fleet-Session`, `^$`, "command", "ls", flag)

@@ -35,7 +35,7 @@ func TestLeaveDisablesTheService(t *testing.T) {
 		calls      string
 		want       string // expected in stdout or stderr
 	}{
-		"its own":         {fleet.RoleNameAgent, "d", true, 0, "disable", "service    stopped, and not started at boot any more"},
+		"its own":         {fleet.RoleNameAgent, "d", true, 0, "disable", "service    stopped and disabled"},
 		"another's":       {fleet.RoleNameAgent, "other", true, 0, "", "did not accept 2 results in time"},
 		"none":            {fleet.RoleNameAgent, "d", false, 0, "", "left       fleet acme on "},
 		"of an eligible":  {fleet.RoleNameEligible, "d", true, 1, "", "is a voter: it cannot leave the fleet"},

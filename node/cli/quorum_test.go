@@ -35,7 +35,7 @@ func TestRootKeyRemovedDuringRecovery(t *testing.T) {
 		return time.Now()
 	}
 	code := w.run(t, "quorum", "recover", "--yes", "--root-key", stick, "--data-dir", filepath.Join(filepath.Dir(stick), "node01"))
-	if code != cmdenv.ExitDone || !strings.Contains(w.stdout.String(), "votes alone, in epoch ") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
+	if code != cmdenv.ExitDone || !strings.Contains(w.stdout.String(), "is now the only voter, in epoch ") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
 		t.Errorf("exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if _, err := os.Stat(stick); err == nil {

@@ -129,12 +129,12 @@ func TestRestore(t *testing.T) {
 	}
 	must("init", "--name", "acme", "--root-key", root, "--data-dir", h.data(1), "--listen", h.at(1), "--node-name", "host1", "--enroll-only")
 	h.start(1)
-	h.wait(1, `reached, last answer`)
+	h.wait(1, `reachable, last response`)
 	must("activation", "create", "--limit", "3", "--token-file", token)
 	join := func(i int) {
 		must("join", "--token-file", token, "--data-dir", h.data(i), "--listen", h.at(i), "--node-name", fmt.Sprintf("host%d", i), "--enroll-only")
 		h.start(i)
-		h.wait(i, `reached, last answer`)
+		h.wait(i, `reachable, last response`)
 	}
 	join(2)
 	join(3)
@@ -301,7 +301,7 @@ func TestRestoreWithKeys(t *testing.T) {
 	}
 	must("init", "--name", "acme", "--root-key", root, "--data-dir", h.data(1), "--listen", h.at(1), "--node-name", "host1", "--enroll-only")
 	h.start(1)
-	h.wait(1, `reached, last answer`)
+	h.wait(1, `reachable, last response`)
 	must("node", "label", "host1", "disk=ssd")
 
 	shop := filepath.Join(h.dir, "shop")
@@ -319,7 +319,7 @@ func TestRestoreWithKeys(t *testing.T) {
 	}
 	must("backup", "restore", file, "--identity", identity, "--root-key", root, "--data-dir", h.data(1), "--yes")
 	h.start(1)
-	h.wait(1, `reached, last answer`)
+	h.wait(1, `reachable, last response`)
 	if out := must("node", "ls"); !strings.Contains(out, "disk=ssd") {
 		t.Errorf("restored state:\n%s", out)
 	}

@@ -181,7 +181,7 @@ func TestInitStartsTheService(t *testing.T) {
 	}
 
 	// Repeating init reports that there is nothing to do.
-	if code := w.run(t, args...); code != 0 || !strings.Contains(w.stdout.String(), "service     runs: there is nothing left to do") || f.called() != "install start" {
+	if code := w.run(t, args...); code != 0 || !strings.Contains(w.stdout.String(), "service     already running") || f.called() != "install start" {
 		t.Errorf("again: exit %d, calls %s\n%s%s", code, f.called(), w.stdout.String(), w.stderr.String())
 	}
 

@@ -30,7 +30,7 @@ func TestOrdinaryHost(t *testing.T) {
 	socket := strings.Replace(w.vars["FLEET_SOCKET"], "node01", "node04", 1)
 	host.vars = map[string]string{"FLEET_CREDENTIAL": path, "FLEET_SOCKET": socket}
 	for args, want := range map[string]string{
-		"run --all -- echo hello": "hello", "node ls": "node04", "quorum ls": "leader", "status": "3 of 3 voters answer",
+		"run --all -- echo hello": "hello", "node ls": "node04", "quorum ls": "leader", "status": "3 of 3 voters reachable",
 		"activation create --expires 1h --limit 1": "fleet1_",
 	} {
 		if err := os.WriteFile(path, before, 0o600); err != nil { // discard the learned addresses

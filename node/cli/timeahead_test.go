@@ -30,7 +30,7 @@ func TestFleetTimeAhead(t *testing.T) {
 	w.Now = func() time.Time { return time.Now().Add(-time.Hour) }
 	want(0, "", "init", "--name", "acme", "--root-key", file("root"), "--data-dir", h.data(1), "--listen", h.at(1), "--enroll-only")
 	h.start(1)
-	h.wait(1, `reached, last answer`)
+	h.wait(1, `reachable, last response`)
 	h.halt(1)
 
 	// A recovery is the simplest way to commit an entry by a wrong clock.
@@ -53,7 +53,7 @@ func TestFleetTimeAhead(t *testing.T) {
 	want(0, `leases that end +ci\noperator +kim expires at (?s:.*)check dates in .*CVE-2026-0001(?s:.*)nothing was changed`, append(recovery, "--reset-time", "--dry-run")...)
 	want(0, "fleet time +goes back from", append(recovery, "--reset-time", "--yes")...)
 	h.start(1)
-	h.wait(1, `reached, last answer`)
+	h.wait(1, `reachable, last response`)
 
 	want(0, "", "operator", "put", "kim", "--until", time.Now().Add(time.Hour).Format(time.RFC3339))
 	want(0, "", "operator", "add", "rescue", "--admin", "--new", file("rescue"), "--root-key", file("root"), "--socket", filepath.Join(h.data(1), "fleet.sock"))

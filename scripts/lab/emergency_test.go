@@ -91,7 +91,7 @@ func TestEmergencyAccess(t *testing.T) {
 	first.Fleet("session", "show", id).OK().Has(`status +Emergency`)
 	replay(id).Has(`repaired 42`)
 	l.Wait("the warning", time.Minute, func() bool {
-		return regexp.MustCompile(`root key opened emergency sessions on .*` + web.Name()).MatchString(first.Fleet("status").Stderr)
+		return regexp.MustCompile(`root key opened emergency sessions on .*` + web.Name()).MatchString(first.Fleet("status").Stdout)
 	})
 
 	// The source of a relayed session is the client, not the voter.

@@ -74,9 +74,6 @@ times and other values that vary replaced by examples.`,
 		})
 	}
 	p.run(h[1], "fleet status", 0)
-	if piped := h[1].Fleet("status").Stdout; !regexp.MustCompile(`(?m)^ring +\d+ alive$`).MatchString(piped) {
-		t.Errorf("piped output lacks the released label:\n%s", piped)
-	}
 	term = host1.Terminal()
 	term.Type("fleet quorum add host2 host3 --root-key /media/usb/acme.key")
 	term.Wait(`\[y/N\]`, time.Minute)
@@ -195,12 +192,7 @@ func (p *page) fence() {
 func (p *page) run(h *lab.Host, line string, code int) string {
 	p.t.Helper()
 	start := time.Now()
-	argv := []string{"bash", "-c", "exec 2>&1; " + line}
-	if line == "fleet status" || strings.HasPrefix(line, "fleet init ") { // their labels differ on a terminal
-		argv = []string{"env", "NO_COLOR=1", "script", "-qec", line, "/dev/null"}
-	}
-	r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, argv...)
-	r.Stdout = strings.ReplaceAll(r.Stdout, "\r\n", "\n")
+	r := h.RunIn(lab.Input{Limit: 3 * time.Minute}, "bash", "-c", "exec 2>&1; "+line)
 	p.t.Logf("%s# %s\n%s(exit code %d, %v)", h.Name(), line, r.Stdout, r.Code, time.Since(start).Round(time.Millisecond))
 	if r.Code != code {
 		p.t.Errorf("%s# %s: exit code %d, want %d", h.Name(), line, r.Code, code)

@@ -37,8 +37,8 @@ func TestSessionOnFullDisk(t *testing.T) {
 
 	h[1].Kill() // now the quorum depends on the voter
 	l.Wait("a quorum", time.Minute, func() bool { return first.Fleet("run", "--node", web.Name(), "--", "true").Code == 0 })
-	if status := voter.Fleet("status").Stderr; strings.Contains(status, "does not vote") {
-		t.Errorf("the warning remains:\n%s", status)
+	if status := voter.Fleet("status"); strings.Contains(status.Stdout+status.Stderr, "does not vote") {
+		t.Errorf("the warning remains:\n%s%s", status.Stdout, status.Stderr)
 	}
 }
 

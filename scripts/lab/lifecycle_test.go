@@ -67,7 +67,7 @@ func TestSecretsOfPrograms(t *testing.T) {
 		ctl.Sh("echo two | fleet param put /shop/password --secret").OK()
 
 		awaitShell(l, web, "fleet status 2>&1 | grep 'sleep (PID [0-9]*) .*/shop/password'")
-		awaitShell(l, ctl, "fleet status 2>&1 | grep 'web: ParametersOutdated'")
+		awaitShell(l, ctl, "fleet status -o json | grep 'web: ParametersOutdated'")
 		web.Sh("systemctl restart shop").OK()
 		awaitShell(l, web, "! fleet status 2>&1 | grep sleep")
 	})
@@ -244,7 +244,7 @@ func TestUpgradeWithOtherBinaryOnDisk(t *testing.T) {
 
 	runCase(t, l, "replaced after the start", func() {
 		web.Sh("cp /root/other /usr/bin/fleet.tmp && mv /usr/bin/fleet.tmp /usr/bin/fleet").OK()
-		awaitShell(l, ctl, "fleet status 2>&1 | grep 'web: BinaryReplaced'")
+		awaitShell(l, ctl, "fleet status -o json | grep 'web: BinaryReplaced'")
 
 		ctl.RunIn(slow, "fleet", "upgrade", "--file", "/usr/bin/fleet", "--yes").OK()
 

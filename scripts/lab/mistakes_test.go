@@ -172,6 +172,6 @@ func TestMistakesAfterSetup(t *testing.T) {
 
 	// Confirming a move also renews the certificate, if a voter is running.
 	host2.Sh("systemctl stop fleet; printf '%032d\\n' 2 >/etc/machine-id").OK()
-	typeOn(t, host2, "fleet join --rejoin").OK().Has("now has the host's identity").Has("has a certificate of today")
+	typeOn(t, host2, "fleet join --rejoin").OK().Has("now has the host's identity").Has("certificate renewed")
 	typeOn(t, host1, "systemctl stop fleet; fleet join --rejoin").OK().Has("is the only voter")
 }

@@ -28,7 +28,7 @@ func TestRestoreGuide(t *testing.T) {
 			restored := l.Host(machine)
 			restored.Fleet("param", "get", "/shop/db-password").OK().Has("^hush\n")
 			restored.Fleet("run", "web[1-2],db1", "--yes", "--", "true").OK().Has("3 Success of 3")
-			restored.Fleet("status").Has("3 of 3 voters answer")
+			restored.Fleet("status").Has("3 of 3 voters reachable")
 		})
 	}
 }

@@ -31,7 +31,7 @@ check "join installs the service" 0 'service +ready' windows join --token-file t
 check "the service stops" 0 'stopped success' wine net stop fleet
 check "status without an agent" 1 'no agent runs' windows status
 check "the service is installed again" 0 'service +ready' windows agent --service
-check "status through the pipe" 0 'quorum +reached' windows status
+check "status through the pipe" 0 'quorum +reachable' windows status
 
 for view in 'SOFTWARE' 'SOFTWARE\Wow6432Node'; do
 	wine reg add "HKLM\\$view\\Microsoft\\Windows\\CurrentVersion\\Uninstall\\app" /v DisplayName /d "Café ${#view}" /f >/dev/null 2>&1

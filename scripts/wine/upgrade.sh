@@ -65,6 +65,6 @@ wine cmd /c exit >/dev/null 2>&1 # boots the prefix
 TRIES=180 check "it is rolled back after a power failure" 0 'rolled back' cat interrupted.log
 check "the missing binary is restored" 0 identical is_installed new.exe
 
-check "a later upgrade succeeds" 0 '1 host run' upgrade --file "$c/fleet.exe"
+check "a later upgrade succeeds" 0 '1 host runs' upgrade --file "$c/fleet.exe"
 check "uninstall" 0 removed windows uninstall --purge --yes
 check "no binary remains" 2 'No such' ls "$c/Program Files/fleet"

@@ -183,7 +183,7 @@ func printApprovedLease(env *cmdenv.Env, c *cli.Context, api *client.Client, nam
 			WithHint("repeat the command to make a new request")
 	}
 
-	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldTextForStdout(env, l.May, l.Roles), display.Date(l.Until))
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))
 	return env.Print(c, cmdenv.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(summary))
 		fmt.Fprintln(w, display.EscapeCell("use it with "+flag))

@@ -140,7 +140,7 @@ func leaseCreate(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	l := made.Lease
-	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldTextForStdout(env, l.May, l.Roles), display.Date(l.Until))
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))
 	if credential != nil {
 		env.Say(summary)
 		_, err := fmt.Fprintf(env.Out, "%s\n", credential)

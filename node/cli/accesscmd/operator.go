@@ -198,7 +198,7 @@ func printPermissions(env *cmdenv.Env, c *cli.Context, made *fleet.CreateOperato
 		if o.Service {
 			fmt.Fprint(w, "service account ")
 		}
-		held := accessterms.HeldTextForStdout(env, o.May, o.Roles)
+		held := accessterms.HeldText(o.May, o.Roles)
 		fmt.Fprintf(w, "%s %s%s\n", display.EscapeCell(string(o.Name)), display.EscapeCell(held), end)
 		if path != "" {
 			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", display.EscapeCell(path))

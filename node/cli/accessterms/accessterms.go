@@ -107,14 +107,6 @@ func GrantText(may []string) string {
 	return strings.Join(may, " ")
 }
 
-// HeldTextForStdout is HeldText, except that piped output keeps the form that scripts match.
-func HeldTextForStdout(env *cmdenv.Env, may, roles []string) string {
-	if !env.OutTTY && len(roles) == 0 {
-		return "may " + GrantText(may)
-	}
-	return HeldText(may, roles)
-}
-
 // HeldText describes the roles, or else the permissions, of an operator or lease.
 func HeldText(may, roles []string) string {
 	switch {

@@ -67,7 +67,7 @@ func resumeEnrollment(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *en
 	wantsService := !opt.Foreground.Get(c) && !opt.EnrollOnly.Get(c)
 	mustReinstall := opt.OpenFirewall.Get(c) // the rules are installed with the service
 	if wantsService && !mustReinstall && serviceReady(c.Context, env, cfg, f.Node) {
-		fmt.Fprintln(env.Out, env.Wording("service     runs: there is nothing left to do", "service     already running"))
+		fmt.Fprintln(env.Out, "service     already running")
 		warnOfHost(c.Context, env, cfg)
 		return nil
 	}

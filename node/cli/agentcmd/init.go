@@ -160,9 +160,6 @@ func initOptions(env *cmdenv.Env, c *cli.Context) (*enrollment.InitOptions, erro
 }
 
 // printInitResult prints the new fleet's identity, and where its keys and files are.
-//
-// Here and below, env.Wording chooses between two versions of a line. Pipes and files get the first,
-// because scripts may match the text of earlier releases. A terminal gets the clearer second one.
 func printInitResult(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrollment.InitOptions, r *enrollment.InitResult, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
@@ -170,15 +167,10 @@ func printInitResult(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *
 
 	fmt.Fprintf(env.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
 
-	credentialFormat := env.Wording(
-		"credential  %s   yours: operator %q, may do everything\n",
-		"credential  %s   for operator %q, with all permissions\n")
-	adviceFormat := env.Wording(
-		"            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
-		"            root on this host can use it; to prevent that, import it on your own machine (fleet login --key-file FILE), then run here: rm %s\n")
 	credentialPath := env.Tilde(r.CredentialPath)
-	fmt.Fprintf(env.Out, credentialFormat, credentialPath, opts.Operator)
-	fmt.Fprintf(env.Out, adviceFormat, credentialPath)
+	fmt.Fprintf(env.Out, "credential  %s   for operator %q, with all permissions\n", credentialPath, opts.Operator)
+	fmt.Fprintf(env.Out, "            root on this host can use it; to prevent that, import it on your own machine "+
+		"(fleet login --key-file FILE), then run here: rm %s\n", credentialPath)
 
 	printLocations(env, cfg, p)
 	printStartHint(env, c, cfg)
@@ -198,10 +190,8 @@ func printAdvertiseHint(env *cmdenv.Env, cfg *config.Config, advertised string, 
 		instruction = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.Spec.Config, restart)
 	}
 
-	format := env.Wording(
-		"address     %s   others must reach it there; this host has %s too; to take that: %s\n",
-		"address     %s   other hosts must reach this address; to use %s instead: %s\n")
-	fmt.Fprintf(env.Out, format, advertised, strings.Join(others, ", "), instruction)
+	fmt.Fprintf(env.Out, "address     %s   other hosts must reach this address; to use %s instead: %s\n",
+		advertised, strings.Join(others, ", "), instruction)
 }
 
 func warnOneVoter(env *cmdenv.Env, name string) {

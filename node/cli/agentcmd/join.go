@@ -250,9 +250,7 @@ func printJoinResult(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOp
 
 	warnings := slices.Clone(r.Warnings)
 	if r.Replaces != "" {
-		// Scripts get the first wording, which is that of earlier releases. A terminal gets the second.
-		fmt.Fprintf(env.Out, env.Wording("replaces    %s, which is of the fleet no more\n",
-			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
+		fmt.Fprintf(env.Out, "replaces    %s, which was removed from the fleet\n", r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
 			warnings = append(warnings, fmt.Sprintf(
 				"this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",

@@ -110,8 +110,7 @@ func finishLeave(env *cmdenv.Env, c *cli.Context, left *fleet.LeaveResult) error
 	printErr := env.Print(c, cmdenv.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
 		if disabled && serviceErr == nil {
-			// Scripts get the first text, as in earlier releases, and a terminal gets the second.
-			service = env.Wording("stopped, and not started at boot any more", "stopped and disabled")
+			service = "stopped and disabled"
 		}
 		cancelled := ""
 		if left.Cancelled > 0 {

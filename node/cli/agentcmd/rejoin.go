@@ -82,22 +82,19 @@ func isOnlyVoter(cfg *config.Config) bool {
 }
 
 // printRejoinResult prints the state of the host's certificate, and which addresses responded.
-// env.Wording keeps the text of earlier releases for scripts, and gives a terminal the second one.
 func printRejoinResult(env *cmdenv.Env, r *enrollment.Rejoined) {
 	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
-	state := env.Wording("its certificate is renewed when the voters have found each other",
-		"its certificate will be renewed once there is a quorum")
+	state := "its certificate will be renewed once there is a quorum"
 	if r.Renewed {
-		state = env.Wording("has a certificate of today", "certificate renewed")
+		state = "certificate renewed"
 	}
 	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", display.EscapeCell(r.NodeName), r.Node, state)
 
 	for _, p := range r.Answered {
-		fmt.Fprintf(env.Out, env.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
+		fmt.Fprintf(env.Out, "reachable   %s  %s\n", p.Address, p.Node)
 	}
 	for _, addr := range r.Silent {
-		fmt.Fprintf(env.Out, env.Wording("silent      %s  is asked again until a host of the fleet answers\n",
-			"unreachable %s  will be retried\n"), addr)
+		fmt.Fprintf(env.Out, "unreachable %s  will be retried\n", addr)
 	}
 	for _, warning := range r.Warnings {
 		env.WarningLines([]fleet.Warning{{Message: warning}})

@@ -20,8 +20,8 @@ func StatusCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "status", Category: cmdenv.CategoryDaily, Usage: "show the status of this host and the fleet",
 		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
-Warnings and their remedies are printed to stderr. On a terminal, or with --full, a list
-of everything that needs attention follows, as on the console's overview.
+A list of everything that needs attention follows, as on the console's overview; JSON
+has it only with --full. This host's warnings and their remedies are printed to stderr.
 
 --check prints one line for monitoring systems such as Nagios. It exits with 0 if
 healthy, 1 if losing one more voter would lose the quorum, 2 if there is no quorum or
@@ -48,7 +48,7 @@ type statusResult struct {
 	Host  *fleet.LocalStatus     `json:"Host"`
 	Fleet *fleet.GetStatusResult `json:"Fleet"`
 
-	Attention *attention.Report `json:"Attention,omitempty"` // with --full, or in the text for a terminal
+	Attention *attention.Report `json:"Attention,omitempty"` // in JSON and YAML, only with --full
 }
 
 func status(env *cmdenv.Env, c *cli.Context) error {
@@ -111,9 +111,9 @@ func reportStatus(env *cmdenv.Env, c *cli.Context, host hostState) error {
 	}
 
 	// Without --full, a host that has no credential shows just itself.
-	textOnTerminal := env.OutTTY && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
+	asText := cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
 	switch {
-	case fleetErr == nil && (textOnTerminal || opt.Full.Get(c)):
+	case fleetErr == nil && (asText || opt.Full.Get(c)):
 		s.Attention = attention.Check(c.Context, api)
 	case opt.Full.Get(c):
 		s.Attention = attention.Unreachable(fleetErr)

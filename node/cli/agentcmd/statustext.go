@@ -1,8 +1,6 @@
 package agentcmd
 
-// This file formats the output of "fleet status". Many texts have two versions, as in
-// env.Wording(old, new). A pipe or file gets the text of earlier releases, which scripts may match.
-// A terminal gets the second, clearer one.
+// This file formats the output of "fleet status".
 
 import (
 	"fmt"
@@ -19,7 +17,7 @@ import (
 
 func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 	if s.Host != nil {
-		writeHostStatus(env, w, s.Host)
+		writeHostStatus(w, s.Host)
 		env.WarningLines(s.Host.Warnings)
 	}
 	if s.Fleet == nil {
@@ -29,7 +27,7 @@ func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 	if s.Host != nil {
 		fmt.Fprintln(w)
 	}
-	writeFleetStatus(env, w, s.Fleet)
+	writeFleetStatus(w, s.Fleet)
 	if s.Attention != nil && s.Attention.Err == nil {
 		return // that list includes the fleet's warnings
 	}
@@ -48,21 +46,16 @@ func writeStatusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 }
 
 // writeHostStatus writes the local agent's status.
-func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
+func writeHostStatus(w io.Writer, h *fleet.LocalStatus) {
 	lastContact := "never"
 	if h.HeartbeatAge >= 0 { // negative until a voter has responded
 		age := time.Duration(h.HeartbeatAge * float64(time.Second))
 		lastContact = display.Short(age) + " ago"
 	}
-	quorum := env.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
+	quorum := "unreachable; last response " + lastContact
 	if h.QuorumReachable {
-		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
+		quorum = "reachable, last response " + lastContact
 	}
-
-	gossipLabel := env.Wording("ring", "gossip")
-	gossipFormat := env.Wording("%d alive", "%d online")
-	containmentLabel := env.Wording("containment", "commands")
-	containment := env.Wording(h.Containment, "tracked by "+h.Containment)
 
 	display.WriteProperties(w,
 		"host", h.Name+"  "+string(h.InstanceId),
@@ -70,9 +63,9 @@ func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
 		"role", h.Role,
 		"address", strings.TrimSpace(h.Address+"  "+display.ReachText(h.Reach, "")),
 		"quorum", quorum,
-		gossipLabel, fmt.Sprintf(gossipFormat, h.RingAlive),
+		"gossip", fmt.Sprintf("%d online", h.RingAlive),
 		"running", fmt.Sprint(h.OpenInvocations),
-		containmentLabel, containment,
+		"commands", "tracked by "+h.Containment,
 		"data", h.DataDir,
 		"disk", diskText(h.Disk),
 		"version", h.Version,
@@ -97,13 +90,8 @@ func nodeCountsText(f *fleet.GetStatusResult) string {
 	return nodes
 }
 
-func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
-	quorum := env.Wording(
-		fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
-		fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature")))
-	trustLabel := env.Wording("trust", "voters")
-	trustFormat := env.Wording("version %d", "revision %d of the signed list")
-	featuresFormat := env.Wording("level %d", "level %d; it rises once all voters support newer features")
+func writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
+	quorum := fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature"))
 
 	display.WriteProperties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
@@ -111,9 +99,9 @@ func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
 		"quorum", quorum,
 		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
-		trustLabel, fmt.Sprintf(trustFormat, f.TrustVersion),
-		"features", fmt.Sprintf(featuresFormat, f.FeatureLevel),
-		"backups", lastBackups(env, f.Backups))
+		"voters", fmt.Sprintf("revision %d of the signed list", f.TrustVersion),
+		"features", fmt.Sprintf("level %d; it rises once all voters support newer features", f.FeatureLevel),
+		"backups", lastBackups(f.Backups))
 }
 
 // diskText describes a host's disk usage.
@@ -129,12 +117,12 @@ func diskText(d fleet.DiskState) string {
 }
 
 // lastBackups summarizes the latest backup of each schedule in one line.
-func lastBackups(env *cmdenv.Env, all []fleet.BackupScheduleView) string {
+func lastBackups(all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
 		last, healthy := display.LastBackup(s)
 		when := cmdenv.FirstOf(display.Date(last), "none yet")
-		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
+		text = append(text, fmt.Sprintf("%s %s, healthy on %s", s.Name, when, healthy))
 	}
 	return strings.Join(text, "; ")
 }

@@ -18,17 +18,12 @@ func TestUpgradeSummaryOfOneHost(t *testing.T) {
 	c := cli.NewContext(nil, flags, nil)
 	upgrade := &rollout.Upgrade{Done: []rollout.UpgradedHost{{Name: "web1"}}, Away: []rollout.UpgradedHost{{Name: "web2"}}}
 
-	for terminal, want := range map[bool]string{
-		true:  "1 host runs 1.2.3, 1 offline\n",
-		false: "1 host run 1.2.3, 1 are away\n", // as in release 0.4.0
-	} {
-		var out strings.Builder
-		env := &cmdenv.Env{Out: &out, Err: io.Discard, OutTTY: terminal}
-		if err := reportUpgrade(env, c, upgradeResult{Upgrade: upgrade}, "1.2.3", nil); err == nil {
-			t.Error("the upgrade succeeded although a host is offline")
-		}
-		if out.String() != want {
-			t.Errorf("got %q, want %q", out.String(), want)
-		}
+	var out strings.Builder
+	env := &cmdenv.Env{Out: &out, Err: io.Discard}
+	if err := reportUpgrade(env, c, upgradeResult{Upgrade: upgrade}, "1.2.3", nil); err == nil {
+		t.Error("the upgrade succeeded although a host is offline")
+	}
+	if want := "1 host runs 1.2.3, 1 offline\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }

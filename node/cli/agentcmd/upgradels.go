@@ -71,7 +71,7 @@ func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		t := display.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			version := cmdenv.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
+			version := cmdenv.FirstOf(v.Version, "unknown")
 			shortDigest := fmt.Sprintf("%.12s", cmdenv.FirstOf(v.Digest, "-"))
 			t.Add(version, shortDigest, strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}

@@ -38,17 +38,8 @@ func (e *Env) Notes(all []string) {
 	}
 }
 
-// Wording chooses between two versions of a text for stdout. Scripts may match the text of earlier
-// releases, so pipes and files still get released. A terminal gets plain, which is easier to read.
-func (e *Env) Wording(released, plain string) string {
-	if e.OutTTY {
-		return plain
-	}
-	return released
-}
-
-// ReasonText returns the Wording of a stored reason.
-func (e *Env) ReasonText(reason string) string { return e.Wording(reason, fleet.PlainReason(reason)) }
+// Wording returns plain.
+func (e *Env) Wording(_, plain string) string { return plain }
 
 // Tilde abbreviates the home directory in path as "~".
 func (e *Env) Tilde(path string) string {

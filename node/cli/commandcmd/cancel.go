@@ -182,7 +182,7 @@ func writeStates(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	t := display.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, group := range outcomes {
 		names := hosts[group]
-		t.Add(group.state, strconv.Itoa(len(names)), nodeset.Fold(names), env.ReasonText(group.why))
+		t.Add(group.state, strconv.Itoa(len(names)), nodeset.Fold(names), fleet.PlainReason(group.why))
 	}
 	t.Write(w)
 }

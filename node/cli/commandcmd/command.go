@@ -39,8 +39,8 @@ func CommandCommand(env *cmdenv.Env) *cli.Command {
 				Description: `Lists commands. --since and --until take a duration (90s, 2h, 7d) or a time:
 yesterday, monday 9:30, 14:00, 2026-07-07, 2026-07-07T09:30Z (default zone: local).
 
-On a terminal, the table omits sessions and internal file transfers unless you pass
---all or --document.
+The table omits sessions and internal file transfers unless you pass --all or
+--document.
 
 Examples:
   fleet command ls
@@ -49,7 +49,7 @@ Examples:
   fleet command ls --node web1 --operator ci` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					opt.Limit.Default(20).Define("list at most `N` commands (default 20)"),
-					cmdenv.Opt.All.Define("include sessions and internal file transfers on a terminal", "a"),
+					cmdenv.Opt.All.Define("include sessions and internal file transfers in the table", "a"),
 					opt.Status.Define("only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")),
 					opt.NodeString.Define("only commands that target `NODE`, a name or an ID"),
 					opt.Operator.Define("only commands sent by the operator, person or lease `NAME`, or by their leases and runs"),
@@ -154,13 +154,13 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	// Scripts get every row.
-	interactive := env.OutTTY && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
+	// The other formats have every row.
+	asTable := cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
 	listing := run.Listing{
 		Filters:      filters,
 		Host:         opt.NodeString.Get(c),
 		Limit:        limit,
-		HideInternal: interactive && !cmdenv.Opt.All.Get(c) && remoterun.Opt.Document.Get(c) == "",
+		HideInternal: asTable && !cmdenv.Opt.All.Get(c) && remoterun.Opt.Document.Get(c) == "",
 	}
 	all, hidden, err := listing.Read(c.Context, api)
 	if err != nil {
@@ -169,13 +169,6 @@ func commandLs(env *cmdenv.Env, c *cli.Context) error {
 
 	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
 	t := commandTable(all.Commands)
-
-	// Scripts read the comment up to the end of the line, so no column may follow it.
-	if !env.OutTTY && !opt.Operator.IsSet(c) {
-		const personColumn = 8
-		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:personColumn] })
-	}
-
 	err = env.Print(c, cmdenv.Result{Value: all, Names: ids, Table: t.Write})
 	if hidden > 0 {
 		env.Notes([]string{display.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
@@ -244,10 +237,6 @@ func commandShow(env *cmdenv.Env, c *cli.Context) error {
 
 func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	cmd := d.Command
-	countsFormat := env.Wording(
-		"%d, %d done, %d with errors, %d not heard of in time",
-		"%d, %d done, %d with errors, %d not delivered in time",
-	)
 	display.WriteProperties(w,
 		"command", cmd.CommandId,
 		"document", cmd.DocumentName+" "+cmd.DocumentVersion,
@@ -258,7 +247,8 @@ func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 		"as user", cmd.RunAs,
 		"status", display.StatusText(cmd.Status, cmd.StatusDetails),
 		"cancelled by", strings.Join(cmd.CancelledBy, " "),
-		"targets", fmt.Sprintf(countsFormat, cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),
+		"targets", fmt.Sprintf("%d, %d done, %d with errors, %d not delivered in time",
+			cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),
 		"pace", remoterun.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
 		"expires", display.Date(fleet.Instant(cmd.ExpiresAfter)),
 		"person", cmd.Person,
@@ -270,7 +260,7 @@ func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	})
 	t := display.NewTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
-		t.Add(i.InstanceName, i.InstanceId, display.StatusText(i.Status, i.StatusDetails), env.ReasonText(i.TraceOutput))
+		t.Add(i.InstanceName, i.InstanceId, display.StatusText(i.Status, i.StatusDetails), fleet.PlainReason(i.TraceOutput))
 	}
 	t.Write(w)
 

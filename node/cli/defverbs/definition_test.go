@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/cmdenv"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -26,10 +25,8 @@ mainSteps:
 func TestDiffExpandsEmbeddedFiles(t *testing.T) {
 	from := documentWithMotd(t, "hello\nold\n")
 	to := documentWithMotd(t, "hello\nnew\n")
-	for _, terminal := range []bool{true, false} {
-		diff := strings.Join(diffVersions(&cmdenv.Env{OutTTY: terminal}, from, to), "\n")
-		if expanded := strings.Contains(diff, "+motd: new"); expanded != terminal {
-			t.Errorf("terminal: %t, diff:\n%s", terminal, diff)
-		}
+	diff := strings.Join(diffVersions(from, to, document.Readable), "\n")
+	if !strings.Contains(diff, "+motd: new") {
+		t.Errorf("the diff lacks the changed line of the file:\n%s", diff)
 	}
 }

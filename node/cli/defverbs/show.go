@@ -78,8 +78,9 @@ func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun
 		return err
 	}
 
-	lines := diffVersions(env, from, to)
-	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
+	stored := diffVersions(from, to, asStored)
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: stored, Table: func(w io.Writer) {
+		lines := diffVersions(from, to, document.Readable) // shows embedded files as plain lines
 		if len(lines) == 0 {
 			fmt.Fprintf(env.Err, "versions %d and %d are identical\n", from.Version, to.Version)
 			return
@@ -91,19 +92,16 @@ func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun
 	}})
 }
 
-// diffVersions returns the differences in the attributes, followed by those in the content. A terminal
-// gets a document's embedded files as plain lines, and a pipe gets them as they are stored.
-func diffVersions(env *cmdenv.Env, from, to *fleet.DefinitionView) []string {
+func asStored(content string) string { return content }
+
+// diffVersions returns the differences in the attributes, followed by those in the content as render shows it.
+func diffVersions(from, to *fleet.DefinitionView, render func(content string) string) []string {
 	const attributes, content = 0, 1 // indexes in the result of DiffTexts
 	before := definitions.DiffTexts(from)
 	after := definitions.DiffTexts(to)
-	if env.OutTTY {
-		before[content] = document.Readable(before[content])
-		after[content] = document.Readable(after[content])
-	}
 
 	return slices.Concat(
 		textdiff.Unified(before[attributes], after[attributes]),
-		textdiff.Unified(before[content], after[content]),
+		textdiff.Unified(render(before[content]), render(after[content])),
 	)
 }

@@ -35,8 +35,8 @@ func (t *Table) Add(cells ...string) {
 	t.Rows = append(t.Rows, row)
 }
 
-// DropEmpty removes up to n trailing columns that have no values. New columns that are rarely
-// needed then leave a released table as it was.
+// DropEmpty removes up to n trailing columns that have no values. Columns that are rarely
+// needed then take no room.
 func (t *Table) DropEmpty(n int) *Table {
 	endsWithValue := func(row []string) bool { return row[len(row)-1] != "-" }
 	for range n {

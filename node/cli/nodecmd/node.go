@@ -47,8 +47,8 @@ Examples:
 				Description: `Shows a host. "hostname" is the machine's own name, as of its last inventory. Its name
 in the fleet changes only with "fleet node rename".
 
-"sessions" is the running agent's policy, unknown if the host is offline or has an
-older agent. For all hosts, query the table session_policy.
+"sessions" is the running agent's policy, unknown if the host is offline. For all
+hosts, query the table session_policy.
 
 Example:
   fleet node show web1` + cmdenv.RequestExits,
@@ -274,8 +274,7 @@ func writeNodeDetail(env *cmdenv.Env, w io.Writer, n nodeDetail) {
 		"sessions", n.SessionPolicy.String(),
 		"hostname", n.Hostname)
 
-	differs := n.Hostname != "" && !strings.EqualFold(n.Hostname, n.Name)
-	if differs && env.OutTTY {
+	if n.Hostname != "" && !strings.EqualFold(n.Hostname, n.Name) {
 		env.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
 	}
 }

@@ -279,10 +279,9 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 		noteFilesNotIncluded(env, c, api)
 	}
 
-	// Scripts may match the text of earlier releases, so only a terminal gets the second wording.
-	outcome := env.Wording("the first is being made; how it went", "the first backup has started; check it with")
+	outcome := "the first backup has started; check it with"
 	if saved.Unchanged {
-		outcome = env.Wording("is so already; how it goes", "unchanged; check it with")
+		outcome = "unchanged; check it with"
 	}
 	table := func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, outcome, saved.Name)

@@ -54,18 +54,18 @@ func caStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 func printIssuers(env *cmdenv.Env, c *cli.Context, keys []voters.Issuer) error {
 	ids := []string{}
-	t := display.NewTable("NAME", "ID", "KEY", env.Wording("COUNTS", "VALID"))
+	t := display.NewTable("NAME", "ID", "KEY", "VALID")
 	for _, k := range keys {
-		counts := "in use"
+		valid := "in use"
 		if k.Until != 0 {
 			until := time.Unix(0, k.Until.Nanos())
-			counts = "until " + until.UTC().Format(time.RFC3339)
+			valid = "until " + until.UTC().Format(time.RFC3339)
 			if until.Before(env.Now()) {
-				counts = env.Wording("no more", "expired")
+				valid = "expired"
 			}
 		}
 		ids = append(ids, k.Fingerprint)
-		t.Add(k.Name, string(k.InstanceId), k.Fingerprint, counts)
+		t.Add(k.Name, string(k.InstanceId), k.Fingerprint, valid)
 	}
 	return env.Print(c, cmdenv.Result{Value: keys, Names: ids, Table: t.Write})
 }

@@ -57,11 +57,9 @@ func gossipKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 
 func printGossipKey(env *cmdenv.Env, c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
 	return env.Print(c, cmdenv.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, env.Wording("key      %d, made %s, the next by itself %s\n",
-			"key      %d, created %s, next automatic rotation %s\n"), key.Number, display.Date(key.Made), display.Date(key.Next))
+		fmt.Fprintf(w, "key      %d, created %s, next automatic rotation %s\n", key.Number, display.Date(key.Made), display.Date(key.Next))
 		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), display.Date(key.Since))
-		fmt.Fprintf(w, env.Wording("hosts    %d of %d that are heard of have what this stage gives them\n",
-			"hosts    %d of %d online hosts have completed this stage\n"), key.Holding, key.Live)
+		fmt.Fprintf(w, "hosts    %d of %d online hosts have completed this stage\n", key.Holding, key.Live)
 		if len(key.Behind) > 0 {
 			fmt.Fprintf(w, "not yet  %s\n", strings.Join(key.Behind, " "))
 		}
@@ -93,8 +91,7 @@ func gossipKeyRotate(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 	if !opt.Wait.Get(c) {
 		return env.Print(c, cmdenv.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
-				fmt.Fprintf(w, env.Wording("key %d is being spread; how far it is: fleet gossip-key status\n",
-					"distributing key %d; check the progress with: fleet gossip-key status\n"), begun.Number)
+				fmt.Fprintf(w, "distributing key %d; check the progress with: fleet gossip-key status\n", begun.Number)
 			}
 		}})
 	}

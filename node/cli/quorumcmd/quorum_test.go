@@ -13,7 +13,7 @@ import (
 )
 
 func TestQuorumTable(t *testing.T) {
-	quorum := &fleet.DescribeQuorumResult{Threshold: 2, TrustVersion: 4, Members: []fleet.QuorumMember{
+	quorum := &fleet.DescribeQuorumResult{Threshold: 2, Members: []fleet.QuorumMember{
 		{Name: "a", Reachable: true, AppliedIndex: 20, Fingerprint: "key-a"},
 		{Name: "b", Reachable: true, AppliedIndex: 17, Fingerprint: "key-b"},
 		{Name: "c", Fingerprint: "key-c"},
@@ -23,17 +23,15 @@ func TestQuorumTable(t *testing.T) {
 
 	for _, tt := range []struct {
 		command       string
-		terminal      bool
 		shown, hidden []string
 	}{
-		{"add", false, []string{"APPLIED", " 17 ", "key-a", "trust version 4"}, nil},
-		{"add", true, []string{"ONLINE"}, []string{"APPLIED", "key-a", "trust version"}},
-		{"ls", true, []string{"up to date", "3 changes behind", "unknown", "key-a"}, []string{"APPLIED"}},
+		{"add", []string{"ONLINE"}, []string{"APPLIED", "key-a"}},
+		{"ls", []string{"APPLIED", " 17 ", "up to date", "3 changes behind", "unknown", "key-a"}, nil},
 	} {
 		var out strings.Builder
 		c := cli.NewContext(nil, flags, nil)
 		c.Command = &cli.Command{Name: tt.command}
-		testcheck.NoError(t, showQuorum(&cmdenv.Env{Out: &out, Err: &out, OutTTY: tt.terminal}, c, quorum))
+		testcheck.NoError(t, showQuorum(&cmdenv.Env{Out: &out, Err: &out}, c, quorum))
 
 		for _, text := range tt.shown {
 			if !strings.Contains(out.String(), text) {

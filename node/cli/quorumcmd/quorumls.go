@@ -26,7 +26,7 @@ func quorumLs(env *cmdenv.Env, c *cli.Context) error {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
 		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			env.Tellf("%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(h.Message))
+			env.Tellf("%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(fleet.PlainReason(h.Message)))
 			return showQuorum(env, c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}
@@ -59,30 +59,25 @@ func showQuorum(env *cmdenv.Env, c *cli.Context, q *fleet.DescribeQuorumResult) 
 	return env.Print(c, cmdenv.Result{Value: q, Names: ids, Table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 
-		// Only "ls" shows logs and keys on a terminal. After a change they would mislead: new voters
+		// Only "ls" shows logs and keys. After a change they would mislead: new voters
 		// are still catching up, and a key differs from the fingerprint that the user has just compared.
-		brief := env.OutTTY && c.Command.Name != "ls"
+		brief := c.Command.Name != "ls"
 		writeMembers(env, w, q.Members, brief)
 
 		if q.Threshold > 0 {
-			version := env.Wording(fmt.Sprintf("; trust version %d", q.TrustVersion), "")
-			fmt.Fprintf(env.Err, "%s required to authorize a command%s\n", display.Count(q.Threshold, "voter"), version)
+			fmt.Fprintf(env.Err, "%s required to authorize a command\n", display.Count(q.Threshold, "voter"))
 		}
 	}})
 }
 
 // writeMembers writes the table of quorum members. A brief one omits their logs and keys.
-//
-// env.Wording(a, b) returns a for scripts, which may rely on the text of earlier releases, and b
-// for a terminal.
 func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
 	var newest uint64
 	for _, m := range members {
 		newest = max(newest, m.AppliedIndex)
 	}
 
-	t := display.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"),
-		env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
+	t := display.NewTable("NAME", "ID", "ROLE", "ONLINE", "APPLIED", "DATA", "ADDRESS", "EXPIRES", "QUORUM KEY")
 	if brief {
 		t = display.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
 	}
@@ -95,15 +90,14 @@ func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, br
 		}
 		expires := ""
 		if at := m.CertificateExpires; at != 0 {
-			expires = env.Wording(display.Until(env.Now(), at), display.UntilInYears(env.Now(), at))
+			expires = display.UntilInYears(env.Now(), at)
 		}
 
 		if brief {
 			t.Add(m.Name, string(m.InstanceId), role, online, m.Address, expires)
 			continue
 		}
-		applied := env.Wording(fmt.Sprint(m.AppliedIndex), lagText(m, newest))
-		t.Add(m.Name, string(m.InstanceId), role, online, applied, m.Address, expires, m.Fingerprint)
+		t.Add(m.Name, string(m.InstanceId), role, online, fmt.Sprint(m.AppliedIndex), lagText(m, newest), m.Address, expires, m.Fingerprint)
 	}
 	t.Write(w)
 }

@@ -81,6 +81,6 @@ func secretKeyRotate(env *cmdenv.Env, c *cli.Context, api *client.Client) error 
 		return err
 	}
 	return env.Print(c, cmdenv.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, env.Wording("secrets are sealed to key %d\n", "new secrets are encrypted with key %d\n"), made.Number)
+		fmt.Fprintf(w, "new secrets are encrypted with key %d\n", made.Number)
 	}})
 }

@@ -248,21 +248,15 @@ func sessionShow(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	// Scripts take the lines after the properties for the session's events, so only a terminal gets more.
-	var approval fleet.CommandApproval
-	if env.OutTTY {
-		approval = s.Approval
-	}
-
 	return env.Print(c, cmdenv.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
 		display.WriteProperties(w,
 			"ID", s.CommandId,
 			"host", s.Name,
 			"user", s.User,
 			"operator", s.Operator,
-			"reason", cmp.Or(s.Reason, approval.Reason),
-			"approver", approval.ApprovedBy,
-			"request", approval.ExecutionId,
+			"reason", cmp.Or(s.Reason, s.Approval.Reason),
+			"approver", s.Approval.ApprovedBy,
+			"request", s.Approval.ExecutionId,
 			"began", display.Date(s.Began),
 			"took", s.Took(env.Now()),
 			"status", s.Status,
@@ -355,7 +349,7 @@ func auditorKeys(env *cmdenv.Env, c *cli.Context) ([]age.Identity, error) {
 
 func sessionReader(env *cmdenv.Env, api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: env.Now, Incomplete: func(voters []string) {
-		env.Tellf("warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
+		env.Tellf("warning: session details may be incomplete; voters that did not respond: %s\n",
 			display.EscapeCell(strings.Join(voters, ", ")))
 	}}
 }
