@@ -33,8 +33,6 @@ type Finding struct {
 type Inspection struct {
 	Mistakes []Finding // in the inputs of resources
 	Claims   []Claim
-	Recent   []string // names of the steps that need release 0.4.0
-	Late     []string // names of the steps that need release 0.5.0
 
 	// ChecksPackage is set if the command needs the marker PackageCheckNeedsUpgrade.
 	ChecksPackage bool
@@ -153,7 +151,7 @@ func (s *Step) canChangeHost(seesCheck bool) bool {
 	return !seesCheck
 }
 
-// inspectInputs adds the Mistakes of a resolved step, and lists it in Recent and Late.
+// inspectInputs adds the Mistakes of a resolved step.
 func (x *Inspection) inspectInputs(s *Step, document string) {
 	warn := func(at spot, format string, args ...any) {
 		x.Mistakes = append(x.Mistakes, Finding{at.warning(format, args...), document})
@@ -163,18 +161,6 @@ func (x *Inspection) inspectInputs(s *Step, document string) {
 		for _, item := range s.knownItems() {
 			item.lintCronFiles(item.Sources, warn) // the path and content may come from parameters
 		}
-	}
-
-	if s.Repeats() || actions.All[s.Action].Late {
-		x.Late = append(x.Late, s.Name)
-	}
-
-	// These also need release 0.4.0. Adding them to isRecent would change how documents resolve,
-	// because resolver.impliesCheck calls it.
-	installsSoftware := s.Action == ActionConfigurePackage
-	usesSnapshot := s.Action == ActionPackage && s.Inputs["snapshot"] != nil && s.Inputs["snapshot"] != ""
-	if s.isRecent() || installsSoftware || usesSnapshot {
-		x.Recent = append(x.Recent, s.Name)
 	}
 }
 

@@ -244,14 +244,3 @@ func TestMistakesBetweenSteps(t *testing.T) {
 		}
 	}
 }
-
-func TestPackageFromSnapshotIsRecent(t *testing.T) {
-	for step, want := range map[string]int{
-		"fleet:package {name: nginx}":                    0,
-		"fleet:package {name: nginx, snapshot: staging}": 1,
-	} {
-		if got := inspectStep(t, step, "False").Recent; len(got) != want {
-			t.Errorf("%s: recent steps are %q, want %d", step, got, want)
-		}
-	}
-}

@@ -153,7 +153,7 @@ type AssociationView struct {
 	LastRollout           Instant `json:"LastRollout,omitzero"`
 	LastSuccessfulRollout Instant `json:"LastSuccessfulRollout,omitzero"`
 
-	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // NoCanary or ""; from release 0.6.0
+	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // NoCanary or ""
 }
 
 // SyncCounts counts hosts by status.

@@ -48,7 +48,7 @@ type ListAuditRequest struct {
 	Hosts     []string `json:"Hosts,omitempty"`     // names or IDs
 	Targets   []string `json:"Targets,omitempty"`   // names, parameter paths, IDs, or the first 8 digits of command IDs
 	Addresses []string `json:"Addresses,omitempty"` // IP addresses or CIDR ranges
-	Accounts  []string `json:"Accounts,omitempty"`  // accounts on hosts; voters before 0.5.0 reject it
+	Accounts  []string `json:"Accounts,omitempty"`  // accounts on hosts
 	Text      string   `json:"Text,omitempty"`      // part of any value
 
 	Brief bool `json:"Brief,omitempty"` // omit events other than EndCommand and Execution

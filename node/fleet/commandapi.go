@@ -70,12 +70,11 @@ type InvocationEvent struct {
 	Stderr        OutputText `json:"Stderr"`
 	OutputError   string     `json:"OutputError,omitempty"` // why the output is missing
 
-	// Deadline is when a host that has started, or was released, times out; from release 0.6.0.
+	// Deadline is when a host that has started, or was released, times out.
 	Deadline Instant `json:"Deadline,omitempty"`
 
-	ReasonCodes []ReasonCode `json:"ReasonCodes,omitempty"` // from release 0.6.0; use Has
+	ReasonCodes []ReasonCode `json:"ReasonCodes,omitempty"` // use Has
 
-	// Voters set these from release 0.5.0.
 	ReasonCode  ReasonCode   `json:"ReasonCode,omitempty"`  // see Code
 	PatchRemark *PatchRemark `json:"PatchRemark,omitempty"` // for a success of AWS-RunPatchBaseline that has a remark
 }

@@ -65,7 +65,6 @@ type PreviewChangesRequest struct {
 type PreviewChangesResult struct {
 	Consequences []Consequence `json:"Consequences"`
 
-	// Voters before 0.5.0 omit these.
 	Broken []Consequence     `json:"Broken,omitempty"` // work that could not run afterward, whatever the cause
 	InUse  []DefinitionInUse `json:"InUse,omitempty"`  // what the changes remove too early
 }

@@ -119,13 +119,12 @@ type ExecutionView struct {
 	Role  string   `json:"Role,omitempty"`  // the role requested at the start
 	Lease string   `json:"Lease,omitempty"` // the lease that an access request asks for
 
-	// Voters before 0.5.0 omit these.
 	Access  string `json:"Access,omitempty"`  // what Role gives, such as "root on role=web", or gave when the request was decided
 	Seconds int64  `json:"Seconds,omitempty"` // how long Lease lasts after the approval
 
 	Approval *ApprovalView `json:"Approval,omitempty"`
 
-	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // from release 0.6.0; use Has
+	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // use Has
 }
 
 // LenientStatus is Status, except that it is Success if everything that went wrong was tolerated.
@@ -172,7 +171,7 @@ type StepView struct {
 
 	Offline *OfflineHosts `json:"Offline,omitempty"` // set while the step waits for offline hosts
 
-	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // from release 0.6.0; use Has
+	ReasonCode ReasonCode `json:"ReasonCode,omitempty"` // use Has
 }
 
 // OfflineHosts are the hosts that are offline and have not finished the command of a step.

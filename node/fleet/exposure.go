@@ -61,7 +61,7 @@ type DescribeExposureResult struct {
 	Warnings []string       `json:"Warnings,omitempty"`
 
 	// NotAffected counts the hosts that are neither affected nor unknown. It is set only in the answer
-	// about one CVE, and not by voters before 0.6.0.
+	// about one CVE.
 	NotAffected *int `json:"NotAffected,omitempty"`
 }
 

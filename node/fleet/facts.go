@@ -35,7 +35,7 @@ type QueryInventoryResult struct {
 	Hosts   int            `json:"Hosts"`
 	Unknown []UnknownFacts `json:"Unknown"`
 
-	// Captured is when the oldest data of the other hosts was collected. Voters set it from release 0.6.0.
+	// Captured is when the oldest data of the other hosts was collected.
 	Captured Instant `json:"Captured,omitempty"`
 
 	Nodes    []QueriedNode `json:"Nodes,omitempty"`    // every host, if ListNodes was set
@@ -78,5 +78,5 @@ type UnknownFacts struct {
 	// its patch scan is missing, failed, inconclusive or stale.
 	Current bool `json:"Current,omitempty"`
 
-	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // from release 0.6.0; use Has
+	ProblemCode ReasonCode `json:"ProblemCode,omitempty"` // use Has
 }

@@ -31,7 +31,7 @@ func (r PatchRemark) AwaitsReboot() bool { return HasReason(RebootPending, r.Lef
 // HasSnapshotGap reports whether the host's snapshot could not supply a repository or a patch.
 func (r PatchRemark) HasSnapshotGap() bool { return HasReason(SnapshotIncomplete, r.Left, r.LeftCode) }
 
-// String returns the remark as the text of a reason. Released clients and voters parse it.
+// String returns the remark as the text of a reason.
 func (r PatchRemark) String() string {
 	var parts []string
 	if r.Canary {

@@ -46,7 +46,7 @@ type GetCallerIdentityResult struct {
 
 	Account *PersonalAccount `json:"Account,omitempty"` // their own account on hosts, after its first use
 
-	// FeatureLevel is the fleet's committed feature level. Voters before 0.5.0 omit it.
+	// FeatureLevel is the fleet's committed feature level.
 	FeatureLevel uint32 `json:"FeatureLevel,omitempty"`
 }
 

@@ -43,7 +43,7 @@ type SessionSummary struct {
 	// The host reports these.
 	Source   string  `json:"Source,omitempty" msgpack:"a,omitempty"`
 	Recorded string  `json:"Recorded,omitempty" msgpack:"k,omitempty"`
-	Chunks   uint32  `json:"Chunks,omitempty" msgpack:"h,omitempty"` // of the recording, once it has ended; since release 0.6.0
+	Chunks   uint32  `json:"Chunks,omitempty" msgpack:"h,omitempty"` // of the recording, once it has ended
 	Ending   string  `json:"Ending,omitempty" msgpack:"e,omitempty"`
 	ExitCode *int    `json:"ExitCode,omitempty" msgpack:"x,omitempty"`
 	Signal   string  `json:"Signal,omitempty" msgpack:"g,omitempty"`

@@ -49,7 +49,7 @@ func runHealthCheck(env *cmdenv.Env, c *cli.Context) error {
 	if hasQuorum && !isDiscarded(env.Out) {
 		defer noteLimits(env, c)
 	}
-	return printCheck(env, c, h, h.Status, fleet.PlainReason(h.Message))
+	return printCheck(env, c, h, h.Status, h.Message)
 }
 
 // settledHealth calls read again for a moment if most voters answer, but none is known to lead.

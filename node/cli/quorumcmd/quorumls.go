@@ -26,7 +26,7 @@ func quorumLs(env *cmdenv.Env, c *cli.Context) error {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
 		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			env.Tellf("%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(fleet.PlainReason(h.Message)))
+			env.Tellf("%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(h.Message))
 			return showQuorum(env, c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}

@@ -151,9 +151,8 @@ func (w *Writer) checkSecrets(req *entry.SendCommandV1, doc *document.Document, 
 	return policy.WithTemplateRemedy(may.CheckTemplateReads(req.Permission(), readByTemplates))
 }
 
-// checkQuoting denies a role holder's command with a value that older hosts would run as code, unless it
-// has the marker that makes them reject it. Other operators can run any code, so their older clients,
-// which add no marker, keep working.
+// checkQuoting denies a role holder's command with a value that has shell syntax, unless it has the marker
+// for that. An old host that the leader has not yet heard from then rejects it, instead of running the value.
 func (w *Writer) checkQuoting(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
 	by, err := w.signer(proof)
 	if err != nil {

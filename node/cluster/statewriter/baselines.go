@@ -41,7 +41,6 @@ func (w *Writer) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, 
 
 	stored := engine.Baselines(store.View)
 	for _, s := range steps {
-		// An older agent would ignore Preview and install the patches.
 		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" {
 			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
 		}

@@ -93,7 +93,7 @@ func (w *Writer) probeBack(ctx context.Context, id fleet.NodeID) error {
 	self := store.Node(w.cfg.Self)
 	resp, err := rpc.MethodDialBack.Call(ctx, w.cfg.RPC, rpc.Agent(id), &rpc.Empty{})
 	if err != nil || resp.TCP || self == nil {
-		return nil // older releases do not support this probe
+		return nil // only a completed probe is evidence
 	}
 	return errCannotConnect(store.NodeName(id), self, errNoDialBack)
 }

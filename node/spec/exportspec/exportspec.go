@@ -40,7 +40,7 @@ type SnapshotCreated struct {
 	// Incomplete is set if some hosts cannot get all of their updates. Notes has the reasons.
 	Incomplete bool `json:"Incomplete,omitempty"`
 
-	// OriginsChecked is false on a peer before release 0.5.0, which ignores KnownOnly.
+	// OriginsChecked is always true. Without it, a client of release 0.6.0 takes the peer for an old one.
 	OriginsChecked bool `json:"OriginsChecked,omitempty"`
 
 	// Unfamiliar is set instead of Manifest if KnownOnly stopped the export.
