@@ -18,32 +18,6 @@ func (w *world) serviceLease(who string, seconds int64, roles ...string) *entry.
 	return w.leaseOf(who, seconds, entry.CreateLeaseV1{Roles: roles, Parent: "bot"})
 }
 
-// checkFormats restores the state, and a backup for each released client.
-func (w *world) checkFormats(t *testing.T) {
-	mustRoundTrip(t, w.fsm)
-	for _, level := range []uint32{entry.Level4, entry.Level5} {
-		envelope, err := restore(envelopeOf(t, w.fsm, level)) // its view may have a lower level
-		testcheck.NoError(t, err)
-		complete, err := envelope.Unwrap()
-		if testcheck.NoError(t, err); complete.Hash() != w.fsm.Hash() {
-			t.Errorf("the envelope for level %d does not hold the state", level)
-		}
-		view := envelope.Store()
-		for _, l := range view.Leases() {
-			if l.Creator != "" {
-				t.Errorf("the view for level %d has lease %s", level, l.Name)
-			}
-		}
-		for _, a := range view.Appointments() {
-			for _, content := range a.Contents {
-				if entry.NamesAccessFields(content) {
-					t.Errorf("the view for level %d has the role %s", level, content)
-				}
-			}
-		}
-	}
-}
-
 func TestAccessLimitsNeedTheirLevel(t *testing.T) {
 	w := newWorld(t)
 	w.must(&entry.Features{Stamp: w.now, Level: entry.Level5})
@@ -83,7 +57,7 @@ func TestMaxDuration(t *testing.T) {
 	w.wantLease("old", fleet.LeaseExpired)
 	w.now += 3601 * second
 	w.allow("new", w.sendTo(3, webHost))
-	w.checkFormats(t)
+	mustRoundTrip(t, w.fsm)
 }
 
 func TestTunnelsAreNotWidened(t *testing.T) {
@@ -99,7 +73,7 @@ func TestTunnelsAreNotWidened(t *testing.T) {
 	w.allow("tim", w.lease("a", 60, "one"))
 	w.deny("tim", w.lease("b", 60, "other"), "may not grant")
 	w.deny("tim", w.lease("b", 60, "shell"), "may not grant")
-	w.checkFormats(t)
+	mustRoundTrip(t, w.fsm)
 }
 
 // A service account's lease needs ActAs from whoever creates or renews it. It depends on the account,
@@ -128,7 +102,7 @@ func TestLeaseOfAServiceAccount(t *testing.T) {
 	if got := w.fsm.Store().Lease(k.Public().ID()).Creator; got != "wes" {
 		t.Errorf("after the renewal the creator is %s, want wes", got)
 	}
-	w.checkFormats(t)
+	mustRoundTrip(t, w.fsm)
 
 	w.must(w.setRoles("bot", "db"))
 	w.wantLease("ci", fleet.LeaseSuspended)
@@ -136,5 +110,5 @@ func TestLeaseOfAServiceAccount(t *testing.T) {
 	w.must(w.putOperator("bot", entry.PutOperatorV1{Service: true, Roles: []string{"web"}}))
 	w.wantLease("ci", fleet.LeaseRevoked)
 	w.deny("ci", w.sendTo(3, webHost), "was removed")
-	w.checkFormats(t)
+	mustRoundTrip(t, w.fsm)
 }

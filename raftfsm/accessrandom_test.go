@@ -303,7 +303,7 @@ func TestValidSnapshotsAreAccepted(t *testing.T) {
 		if l.replicaAt(len(l.log)).Hash() != l.fsm.Hash() {
 			t.Fatalf("seed %d: a replica that never restored has a different state", seed)
 		}
-		checkEnvelope(t, l.fsm, entry.Level4)
+		mustRoundTrip(t, l.fsm)
 
 		for _, row := range l.fsm.Store().Requests() {
 			if row.Proof == nil {

@@ -156,5 +156,5 @@ func TestAccountsOutliveTheirLogins(t *testing.T) {
 	if got := len(follower.Store().PersonalAccounts()); got != len(people) {
 		t.Errorf("the follower has %d accounts, want %d", got, len(people))
 	}
-	checkEnvelope(t, w.fsm, entry.Level8-1)
+	mustRoundTrip(t, w.fsm)
 }

@@ -344,7 +344,4 @@ func TestResumptionIsRecorded(t *testing.T) {
 		t.Errorf("it was resumed at %d, want %d", got, resumed)
 	}
 	mustRoundTrip(t, w.fsm)
-	if d := checkEnvelope(t, w.fsm, entry.Level8-1).Store().Definition(fleet.AssociationType, "s"); d == nil || d.Resumed != 0 {
-		t.Errorf("an older client gets %+v, want the association without that time", d)
-	}
 }

@@ -42,8 +42,7 @@ func mayBackUpKeys(op *fleet.Operator) error {
 var errBackupKeysLevel = fleet.Errorf(fleet.Conflict, "scheduled backups with keys require release 0.5.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
-// ErrBackupFilesLevel rejects a backup with stored files below entry.Level8.
-var ErrBackupFilesLevel = fleet.Errorf(fleet.Conflict, "backups with stored files require release 0.6.0 on all voters").
+var errBackupFilesLevel = fleet.Errorf(fleet.Conflict, "backups with stored files require release 0.6.0 on all voters").
 	WithHint("upgrade them: fleet upgrade --help")
 
 // checkScheduleLevel rejects a request with a field that not all voters support yet. An older voter
@@ -61,7 +60,7 @@ func (s *step) checkScheduleLevel(request []byte) error {
 		return errBackupKeysLevel
 	}
 	if entry.NamesBackupFiles(request) && s.Features() < entry.Level8 {
-		return ErrBackupFilesLevel
+		return errBackupFilesLevel
 	}
 	return nil
 }

@@ -116,9 +116,6 @@ func TestScheduleWithKeys(t *testing.T) {
 	if err := StillMayBackUp(w.fsm.Store().View, row); err != nil || !row.Keys {
 		t.Errorf("stored %+v, %v; want a schedule with keys that may run", row, err)
 	}
-	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "b")); level != entry.Level7 {
-		t.Errorf("clients of level %d would get a request that they cannot parse", level)
-	}
 
 	w.must(w.putOperator("eve", entry.PutOperatorV1{May: []string{"ScheduleBackup", "CreateBackup"}}))
 	if err := StillMayBackUp(w.fsm.Store().View, row); fleet.KindOf(err) != fleet.Denied {
@@ -140,7 +137,7 @@ func TestScheduleWithAuditPausesWithoutRead(t *testing.T) {
 	testcheck.Error(t, StillMayBackUp(w.fsm.Store().View, row), fleet.Denied, "audit trail")
 }
 
-// A schedule with stored files waits for the level at which all voters and older clients can handle it.
+// A schedule with stored files waits for the level at which all voters can handle it.
 func TestScheduleWithFiles(t *testing.T) {
 	w := newWorld(t)
 	withFiles := func(r *entry.ScheduleBackupV1) { r.Files = true }
@@ -151,8 +148,5 @@ func TestScheduleWithFiles(t *testing.T) {
 	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8})
 	if row := w.must(w.backups("nightly", withFiles)).(*fleet.BackupSchedule); !row.Files {
 		t.Errorf("stored %+v, want Files", row)
-	}
-	if level := rowLevel(w.fsm.Store().Request(entry.KindScheduleBackup, "nightly")); level != entry.Level8 {
-		t.Errorf("the request has level %d, want %d", level, entry.Level8)
 	}
 }

@@ -251,13 +251,3 @@ func (r *restorer) loadPartialChange(row *state.PartialChange) error {
 	r.step.PutPartialChange(row)
 	return nil
 }
-
-// singleRequest chooses one request of a change, for a snapshot in the format before entry.Level7,
-// which holds only one per log index. It prefers the request that changes roles (an appointment),
-// without which the whole snapshot would be invalid.
-func (s *snapshot) singleRequest(row *state.DefineRequest) *state.DefineRequest {
-	if roles := s.store.Appointment(row.Index); roles != nil {
-		return &state.DefineRequest{Index: row.Index, Stamp: roles.Stamp, Request: roles.Request, Proof: roles.Proof}
-	}
-	return row.Parts()[0]
-}

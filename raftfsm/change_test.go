@@ -130,9 +130,6 @@ func TestChangeInFragments(t *testing.T) {
 
 	// A voter restarts between the fragments.
 	w.must(fragments[0])
-	if checkEnvelope(t, w.fsm, entry.Level7-1).Store().PartialChange() != nil {
-		t.Error("the view has a table that release 0.4.0 rejects")
-	}
 	restarted, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
 	w.fsm = restarted
@@ -158,12 +155,6 @@ func TestChangeInSnapshots(t *testing.T) {
 		t.Error("the restored state differs")
 	}
 
-	for _, request := range checkEnvelope(t, w.fsm, entry.Level7-1).Store().DefineRequests() {
-		if request.More != nil {
-			t.Error("the view has a field that release 0.4.0 rejects")
-		}
-	}
-
 	alter := func(row *state.DefineRequest) bool {
 		if row.More != nil {
 			row.More[1].Request = append(row.More[1].Request, ' ')
@@ -184,7 +175,7 @@ func TestChangeKeepsWhatRollbacksNeed(t *testing.T) {
 	}
 	w.must(w.changeOf(w.value("/old", "true"), w.defineAs(fleet.AssociationType, "s", encodeJSON(t, usesOld), nil)))
 	w.pass(w.beginRollout())
-	checkEnvelope(t, w.fsm, entry.Level7-1)
+	mustRoundTrip(t, w.fsm)
 
 	prune := w.defineAs(entry.ParameterType, "/old", nil, nil)
 	w.refused(w.changeOf(w.association("s"), prune), fleet.Conflict)

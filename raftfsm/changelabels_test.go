@@ -63,5 +63,5 @@ func TestChangeWithLabels(t *testing.T) {
 	if labels := behind.Store().Node(nodeID(host)).Labels; labels["tier"] != "1" || labels["old"] != "" {
 		t.Errorf("the restored host has the labels %v, want tier=1 and no old", labels)
 	}
-	checkEnvelope(t, w.fsm, entry.Level7-1)
+	mustRoundTrip(t, w.fsm)
 }

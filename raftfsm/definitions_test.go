@@ -354,9 +354,7 @@ func TestUnpinnedDefinitions(t *testing.T) {
 	if at := w.fsm.Store().Definition("Document", "hello").Unpinned; at == 0 || !ChangedSince(w.fsm.Store().View, "Document", at-1) {
 		t.Errorf("the removal at index %d is not a change", at)
 	}
-	if d := checkEnvelope(t, w.fsm, entry.Level5).Store().Definition("Document", "hello"); d == nil || d.Unpinned != 0 {
-		t.Errorf("an older client gets %+v, want the definition without Unpinned", d)
-	}
+	mustRoundTrip(t, w.fsm)
 }
 
 // BenchmarkDefinitions measures a voter's cost for 10,000 parameters with 10 versions of 42 bytes.

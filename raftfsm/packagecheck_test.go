@@ -32,8 +32,5 @@ func TestPackageCheckUnderARole(t *testing.T) {
 
 	w.level()
 	w.must(w.as("wes", w.send(2, mark)))
-	view := checkEnvelope(t, w.fsm, entry.Level7-1).Store()
-	if view.Request(entry.KindSendCommand, uuid(2)) != nil {
-		t.Error("the view has a command that release 0.4.0 denies")
-	}
+	mustRoundTrip(t, w.fsm)
 }

@@ -43,9 +43,5 @@ func TestPackagePrefixNeedsTrustLevel(t *testing.T) {
 
 	w.level()
 	w.must(w.role("shop", withDocuments))
-
-	view := checkEnvelope(t, w.fsm, entry.Level8-1).Store()
-	if view.Role("shop") != nil {
-		t.Error("the view for release 0.5.0 has the role, want it left out")
-	}
+	mustRoundTrip(t, w.fsm)
 }

@@ -51,9 +51,7 @@ func TestPackedRollout(t *testing.T) {
 	w.refused(start(), fleet.Invalid)
 	w.level()
 	id := w.must(start()).(string)
-	if view := checkEnvelope(t, w.fsm, entry.Level5).Store(); view.Signal(id, fleet.SignalStart) != nil || view.Execution(id) != nil {
-		t.Error("the view for release 0.3.0 has a rollout that it cannot parse")
-	}
+	mustRoundTrip(t, w.fsm)
 	w.must(w.derived(id, ""))
 	if got := w.fsm.Store().Command(w.fsm.Store().Execution(id).Steps[0].Command).Targets; !slices.Equal(got, []fleet.NodeID{host}) {
 		t.Errorf("targets %v, want %s", got, host)

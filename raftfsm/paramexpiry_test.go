@@ -94,7 +94,7 @@ func TestExpireParameter(t *testing.T) {
 		}
 
 		testcheck.NoError(t, follower.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, w.fsm)))))
-		checkEnvelope(t, w.fsm, level-1)
+		mustRoundTrip(t, w.fsm)
 	}
 }
 

@@ -73,8 +73,7 @@ func TestPatchRunClaims(t *testing.T) {
 	w.refused(script, fleet.Invalid)
 }
 
-// A command's part in a patch run survives a snapshot and cannot be altered. The view for older
-// clients omits such commands.
+// A command's part in a patch run survives a snapshot and cannot be altered.
 func TestPatchRunInBackups(t *testing.T) {
 	w := teams(t)
 	parts := []*fleet.PatchRunPart{nil, {Canaries: true, Later: []fleet.NodeID{nodeID(otherWebHost)}}, partOfRun(1), {}}
@@ -85,15 +84,10 @@ func TestPatchRunInBackups(t *testing.T) {
 
 	restored, err := restore(snapshotOf(t, w.fsm))
 	testcheck.NoError(t, err)
-	view := checkEnvelope(t, w.fsm, entry.Level7-1).Store()
 	for n, part := range parts {
 		id := fleet.CommandID(uuid(n))
 		if got := restored.Store().Command(id).PatchRun; !reflect.DeepEqual(got, part) {
 			t.Errorf("command %d was restored with %+v, want %+v", n, got, part)
-		}
-		included := view.Command(id) != nil || view.Request(entry.KindSendCommand, uuid(n)) != nil
-		if included != (part == nil) {
-			t.Errorf("the view for release 0.4.0 includes command %d: %v, want %v", n, included, part == nil)
 		}
 	}
 

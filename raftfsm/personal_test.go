@@ -71,11 +71,6 @@ func TestPersonalGroupsFollowTheHost(t *testing.T) {
 	w.deny("sam", w.session(webHost, "", builtInContent(entry.SessionDocument)), "only as +personal")
 	w.deny("wes", w.session(webHost, fleet.Personal, document), "only in a session")
 	w.mustRestore()
-
-	view := checkEnvelope(t, w.fsm, entry.Level6).Store()
-	if len(view.PersonalAccounts()) > 0 || len(view.AllCommands()) > 0 || view.Role("sam") != nil {
-		t.Error("a backup for an older client has rows that it cannot read")
-	}
 }
 
 func TestGrantingGroups(t *testing.T) {

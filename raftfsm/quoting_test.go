@@ -25,9 +25,5 @@ func TestQuotingMarkerUnderARole(t *testing.T) {
 
 	w.level()
 	w.must(w.as("wes", w.send(2, mark)))
-
-	view := checkEnvelope(t, w.fsm, entry.Level8-1).Store()
-	if view.Request(entry.KindSendCommand, uuid(2)) != nil {
-		t.Error("the view for release 0.5.0 has the marked command, want it left out")
-	}
+	mustRoundTrip(t, w.fsm)
 }

@@ -66,16 +66,10 @@ func (f *FSM) WriteState(to io.Writer) error {
 }
 
 // WriteBackup is like WriteState, but includes the invocations of archived commands that the
-// rows function can load. If the reader's feature level is below the state's, it writes an
-// envelope.
-func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) []fleet.Invocation) error {
+// rows function can load.
+func (f *FSM) WriteBackup(to io.Writer, _ uint32, rows func(*fleet.Command) []fleet.Invocation) error {
 	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
-	complete := current.unarchived(rows)
-
-	if level < complete.store.Features() {
-		return current.writeEnvelope(to, level, complete)
-	}
-	return complete.write(to)
+	return current.unarchived(rows).write(to)
 }
 
 // unarchived returns a copy of the snapshot in which archived commands have their invocations again.

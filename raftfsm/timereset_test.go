@@ -307,8 +307,8 @@ func TestGoldenTimeReset(t *testing.T) {
 	testcheck.NoError(t, err)
 }
 
-// A released client backs up a fleet whose time was reset. The envelope must hold the complete state.
-func TestEnvelopeAfterReset(t *testing.T) {
+// The backup of a fleet whose time was reset restores to the same state.
+func TestBackupAfterReset(t *testing.T) {
 	w := newAssociation(t)
 	trueTime := w.now + 60*second
 	w.wait(yearAhead)
@@ -316,18 +316,5 @@ func TestEnvelopeAfterReset(t *testing.T) {
 	w.pass(w.beginRollout())
 	w.resetTime(trueTime)
 
-	var backup bytes.Buffer
-	noRows := func(*fleet.Command) []fleet.Invocation { return nil }
-	testcheck.NoError(t, w.fsm.WriteBackup(&backup, entry.Level8-1, noRows))
-
-	view, err := restore(backup.Bytes())
-	testcheck.NoError(t, err)
-	if resets := view.Store().TimeResets(); len(resets) != 0 {
-		t.Errorf("the view has %d resets, want none, because earlier releases reject the table", len(resets))
-	}
-	complete, err := view.Unwrap()
-	testcheck.NoError(t, err)
-	if complete.Hash() != w.fsm.Hash() {
-		t.Error("the enclosed state differs from the fleet's")
-	}
+	mustRoundTrip(t, w.fsm)
 }

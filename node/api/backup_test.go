@@ -3,8 +3,6 @@ package api
 import (
 	"context"
 	"io"
-	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -120,21 +118,5 @@ func TestDescribeBackupSchedules(t *testing.T) {
 		} else if next := time.Unix(0, all[0].Next.Nanos()).UTC(); next.Format(time.RFC3339) != "2026-07-08T00:00:00Z" {
 			t.Errorf("next is %s", next)
 		}
-	}
-}
-
-func TestBackupForAnOlderClient(t *testing.T) {
-	f := newFixture(t)
-	f.stateWriter.set(func(c *fakeStateWriter) { c.state = []byte("all of it") })
-	for header, want := range map[string]uint32{"": 4, "1": 4, "4": 4, "5": 5, "6": 6} {
-		_, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {header}})
-		f.stateWriter.set(func(c *fakeStateWriter) {
-			if body != "all of it" || c.readerLevel != want {
-				t.Errorf("client at %q: got %q for level %d, want level %d", header, body, c.readerLevel, want)
-			}
-		})
-	}
-	if _, body := f.post("CreateBackup", "{}", http.Header{client.LevelHeader: {"five"}}); !strings.Contains(body, "not a number") {
-		t.Errorf("an invalid level: got %s", body)
 	}
 }

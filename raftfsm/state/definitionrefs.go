@@ -62,19 +62,6 @@ func (t *Txn) DropUnreferenced(index uint64) {
 	}
 }
 
-// DropAllUnreferenced removes every content and request that no definition refers to.
-func (t *Txn) DropAllUnreferenced() {
-	for _, r := range t.DefineRequests() {
-		t.DropUnreferenced(r.Index)
-	}
-	for _, c := range all[defined[[]byte]](t.View, "definedcontents", "id") {
-		if c.refs == 0 {
-			t.remove("definedcontents", c)
-			t.addBytes(-c.size)
-		}
-	}
-}
-
 // updateRefs updates the reference counts and the total size when row replaces old. Either may be nil.
 func (t *Txn) updateRefs(old, row *definition) {
 	// Apply only the net changes, or something that both rows refer to could be deleted in between.

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -26,11 +27,6 @@ func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, req *fleet
 		return h.sendStoredFile(ctx, c, req)
 	}
 
-	level, err := c.ClientLevel()
-	if err != nil {
-		return err
-	}
-
 	select {
 	case h.BackupSlots <- struct{}{}:
 		defer func() { <-h.BackupSlots }()
@@ -40,7 +36,7 @@ func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, req *fleet
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/octet-stream")
-	return h.StateWriter.WriteState(ctx, c.Stale, level, c.StreamWriter())
+	return h.StateWriter.WriteState(ctx, c.Stale, entry.MaxLevel, c.StreamWriter())
 }
 
 // DescribeBackupSchedules lists the schedules, with each one's next run and its status on each voter.

@@ -40,8 +40,7 @@ a passphrase, and read back before it gets its name.
 
 Private keys are excluded unless you pass --with-keys, which adds this voter's host key
 so that you can restore it on an empty machine. Anyone who can decrypt such a backup
-can impersonate that host. If the voters are older than 0.5.0, the backup also has the
-keys that this voter votes with.
+can impersonate that host.
 
 A recipient is an age public key (see "fleet backup keygen"); its private key is not
 needed to create backups. Without one, you are prompted for a passphrase, or it is
@@ -266,12 +265,6 @@ func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 		env.WarningLines([]fleet.Warning{{
 			Message: "the audit trail in the backup is incomplete: " + info.AuditProblem,
 			Remedy:  "fleet audit verify",
-		}})
-	}
-	if info.NeedsNewerRelease {
-		env.WarningLines([]fleet.Warning{{
-			Message: "the fleet runs a newer release than this client: the backup is complete, but the summary counts only what this release can read",
-			Remedy:  "upgrade fleet on this machine before you inspect or restore the backup",
 		}})
 	}
 	if !extras.Files && len(info.FilesNotIncluded) > 0 {

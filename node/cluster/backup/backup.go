@@ -13,8 +13,8 @@
 // A backup does not contain the root key, operator keys or command output, which is
 // content-addressed and stays on the hosts.
 //
-// A client that is older than the fleet receives and stores the state in an envelope
-// (raftfsm.FSM.Unwrap). Only then is the whole state held as bytes; otherwise it streams.
+// The state streams, unless it is in an envelope (raftfsm.FSM.Unwrap), as in some backups of
+// releases up to 0.6.0.
 package backup
 
 import (
@@ -35,13 +35,10 @@ const (
 	magic    = "FLEETBAK"
 	fleetLen = 32 // characters of a fleet's ID
 
-	// All format versions have the same layout. Version 2 marks a state at entry.Level5 or
-	// later, so that older releases report the backup as too new instead of corrupt. Version 3
-	// adds auditPart, and version 4 adds stored files.
-	baseVersion  = 1
-	roleVersion  = 2
-	auditVersion = 3
-	version      = 4
+	// All format versions have the same layout, and Read accepts each. Version 2 marks a state with
+	// roles, version 3 adds auditPart, and version 4 adds stored files.
+	baseVersion = 1
+	version     = 4
 
 	framePart      = 1
 	frameData      = 2

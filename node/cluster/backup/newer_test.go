@@ -9,12 +9,10 @@ import (
 	"testing"
 
 	"filippo.io/age"
-	"github.com/hashicorp/raft"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
-	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
@@ -69,23 +67,16 @@ func TestNewerReleaseIsNotDamage(t *testing.T) {
 	})
 }
 
-func TestVersionFollowsFeatureLevel(t *testing.T) {
-	for level, want := range map[uint32]byte{entry.Level5 - 1: 1, entry.Level5: 2} {
-		f := newTestFleet(t)
-		body, err := entry.Encode(&entry.Features{Stamp: f.fsm.Store().LastStamp(), Level: level})
-		testcheck.NoError(t, err)
-		testcheck.NoError(t, f.fsm.Apply(&raft.Log{Index: 2, Data: body}).(raftfsm.Answer).Err)
-		file := f.inner(t, f.stateStep(t), f.end)
-		if got := file[len(magic)]; got != want {
-			t.Errorf("level %d: got version %d, want %d", level, got, want)
-		}
-		if !bytes.Contains(file, f.state(t)) {
-			t.Errorf("level %d: the backup does not contain the snapshot unchanged", level)
-		}
-		b, err := readPlain(bytes.NewReader(file), extraction{})
-		testcheck.NoError(t, err)
-		if b.FSM.Hash() != f.fsm.Hash() {
-			t.Errorf("level %d: the state changed", level)
-		}
+// The previous release must read the backups of a fleet that is still at its feature level.
+func TestWrittenVersion(t *testing.T) {
+	f := newTestFleet(t)
+
+	file := f.inner(t, f.stateStep(t), f.end)
+
+	if got := file[len(magic)]; got != 4 {
+		t.Errorf("got version %d, want 4", got)
+	}
+	if !bytes.Contains(file, f.state(t)) {
+		t.Error("the backup does not contain the snapshot unchanged")
 	}
 }

@@ -18,13 +18,12 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 )
 
 // Writer writes a backup.
 type Writer struct {
 	Audit AuditSource // if set, State adds the audit trail
-	Files FileSource  // must be set before State if StoredFiles is called
+	Files FileSource  // required by StoredFiles
 
 	encryptor io.WriteCloser // the age encryptor
 	out       *bufio.Writer
@@ -46,7 +45,7 @@ func NewWriter(to io.Writer, id fleet.ID, recipients ...age.Recipient) (*Writer,
 
 // newWriter returns a Writer that writes the plaintext to encryptor.
 func newWriter(encryptor io.WriteCloser, id fleet.ID) *Writer {
-	header := append([]byte(magic), baseVersion)
+	header := append([]byte(magic), version)
 	header = append(header, id...)
 	return &Writer{
 		encryptor: encryptor,
@@ -64,8 +63,7 @@ func (w *Writer) write(b []byte) error {
 	return err
 }
 
-// writeFrame writes one frame. The first call also writes the file's header, which is held back until
-// State has chosen the version.
+// writeFrame writes one frame. The first call also writes the file's header.
 func (w *Writer) writeFrame(kind byte, body []byte) error {
 	head := append(w.header, kind)
 	head = binary.BigEndian.AppendUint32(head, uint32(len(body)))
@@ -77,7 +75,7 @@ func (w *Writer) writeFrame(kind byte, body []byte) error {
 }
 
 // State writes a snapshot as the first part, and returns the state. It verifies the whole
-// snapshot first, because the header depends on its feature level.
+// snapshot first, and so rejects the state of a fleet that is newer than this client.
 func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	if w.parts != 0 {
 		return nil, errors.New("the state must be the first part of a backup")
@@ -91,16 +89,6 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	}
 	if err != nil {
 		return nil, err
-	}
-
-	// The version byte follows the magic. It is as low as possible, for older releases.
-	switch {
-	case w.Files != nil:
-		w.header[len(magic)] = version
-	case w.Audit != nil:
-		w.header[len(magic)] = auditVersion
-	case st.fsm.Store().Features() >= entry.Level5:
-		w.header[len(magic)] = roleVersion
 	}
 
 	writePart := func(verified io.Reader) error { return w.part(StatePart, verified) }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,15 +12,14 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 // hostFiles are enough to re-create a host on another machine.
 var hostFiles = []string{"fleet.json", "trust.json", "gossip.keys", "keys/agent.key", "keys/agent.crt"}
 
-// voterFiles are optional in a backup, because a restore can create new ones with the root key.
-// Releases before 0.5.0 require them.
+// voterFiles are in the backups that were made below feature level 7. Without them, a restore
+// creates new ones with the root key.
 var voterFiles = []string{"keys/quorum.key", "keys/quorum.crt", "keys/issuer.key", "keys/issuer.crt"}
 
 // hostPartPrefix is the prefix of their part names in a backup.
@@ -38,12 +36,8 @@ func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
 		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to a different fleet, %s", dataDir, f.Name)
 	}
 
-	parts, err := d.HostParts()
-	if err != nil {
-		return nil, err
-	}
 	for _, name := range voterFiles {
-		b, err := os.ReadFile(d.File(name))
+		_, err := os.Stat(d.File(name))
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, fleet.Errorf(fleet.Conflict, "host %s is not a voter: it has no %s", f.NodeName, filepath.Base(name)).
 				WithHint("run this on a voter; list them with: fleet quorum ls")
@@ -51,13 +45,12 @@ func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read this host's files for the backup: %w", err)
 		}
-		parts[hostPartPrefix+name] = b
 	}
-	return parts, nil
+	return d.HostParts()
 }
 
-// HostParts is like BackupParts, but omits a voter's quorum key and issuing key. Every voter
-// writes scheduled backups, often to one directory, and two quorum keys would control the fleet.
+// HostParts is like BackupParts, but does not check whose directory this is. It omits a voter's quorum
+// key and issuing key: the voters often back up to one directory, and two quorum keys control the fleet.
 func (d *Dir) HostParts() (map[string][]byte, error) {
 	parts := map[string][]byte{}
 	for _, name := range hostFiles {
@@ -77,27 +70,18 @@ func (d *Dir) HostParts() (map[string][]byte, error) {
 	return parts, nil
 }
 
-// KeysToBackUp returns those of parts that a backup of store needs, and fails if it could not be
-// restored with them. parts is from BackupParts, or empty.
-func KeysToBackUp(parts map[string][]byte, store *state.Store) (map[string][]byte, error) {
+// CheckBackupHost fails if a backup of store could not be restored with parts, which is from
+// BackupParts, or empty.
+func CheckBackupHost(parts map[string][]byte, store *state.Store) error {
 	host, err := BackupHost(parts)
 	if host == nil || err != nil {
-		return parts, err
+		return err
 	}
 	if store.Node(host.Node) == nil {
-		return nil, fleet.Errorf(fleet.Conflict, "host %s is no longer in the fleet, so its keys cannot restore the backup", host.NodeName).
+		return fleet.Errorf(fleet.Conflict, "host %s is no longer in the fleet, so its keys cannot restore the backup", host.NodeName).
 			WithHint("run this on a voter; list them with: fleet quorum ls")
 	}
-
-	// Below this level, the backup may be restored by a release that requires voterFiles.
-	if store.Features() < entry.Level7 {
-		return parts, nil
-	}
-	needed := maps.Clone(parts)
-	for _, name := range voterFiles {
-		delete(needed, hostPartPrefix+name)
-	}
-	return needed, nil
+	return nil
 }
 
 // checkHostParts returns an error if one of hostFiles is damaged.

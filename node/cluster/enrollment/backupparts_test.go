@@ -6,7 +6,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -30,32 +29,27 @@ func TestHostPartsRejectDamagedFiles(t *testing.T) {
 	}
 }
 
-// A manual backup has a voter's quorum key only while a release that requires it could restore the state.
-func TestKeysToBackUp(t *testing.T) {
+// A manual backup has the host's key, but not the keys that it votes and issues certificates with.
+func TestBackupPartsOmitVoterKeys(t *testing.T) {
 	f := newLostFleet(t)
 	store := f.fsm.Store()
+
 	parts := must[map[string][]byte](t)(BackupParts(f.dir.Path(), store.Fleet().ID))
 
-	for _, level := range []uint32{entry.Level7 - 1, entry.Level7} {
-		txn := store.Write()
-		txn.SetFeatures(level, store.LastStamp())
-		txn.Commit()
-
-		got := must[map[string][]byte](t)(KeysToBackUp(parts, store))
-
-		want := level < entry.Level7
-		if has := got["host/keys/quorum.key"] != nil; has != want || got["host/keys/agent.key"] == nil {
-			t.Errorf("level %d: got %d parts, with the quorum key: %t; want the agent key, and the quorum key: %t", level, len(got), has, want)
+	testcheck.NoError(t, CheckBackupHost(parts, store))
+	for name, want := range map[string]bool{"host/keys/agent.key": true, "host/keys/quorum.key": false, "host/keys/issuer.key": false} {
+		if got := parts[name] != nil; got != want {
+			t.Errorf("the backup has %s: %t, want %t", name, got, want)
 		}
 	}
 }
 
 // The data directory is that of a removed voter. A restore would reject its keys, so the backup does too.
-func TestKeysToBackUpOfRemovedHost(t *testing.T) {
+func TestBackupOfRemovedHost(t *testing.T) {
 	f := newLostFleet(t)
 	parts := must[map[string][]byte](t)(BackupParts(f.dir.Path(), f.fsm.Store().Fleet().ID))
 
-	_, err := KeysToBackUp(parts, state.New())
+	err := CheckBackupHost(parts, state.New())
 
 	testcheck.Error(t, err, fleet.Conflict, "no longer in the fleet")
 }

@@ -23,13 +23,11 @@ import (
 	"fleet/node/identity"
 	"fleet/node/operator/agekeys"
 	"fleet/node/peer/rpc"
-	"fleet/raftfsm"
-	"fleet/raftfsm/entry"
 )
 
 // Extras selects the optional contents of a backup.
 type Extras struct {
-	Keys  map[string][]byte // a voter's private keys, from enrollment.BackupParts
+	Keys  map[string][]byte // a voter's host identity, from enrollment.BackupParts
 	Audit bool
 	Files bool // software packages, hardening content and advisory data
 }
@@ -92,8 +90,8 @@ func (c *creation) writeContents(ctx context.Context, state io.Reader, to io.Wri
 		return err
 	}
 
-	b.Parts, err = enrollment.KeysToBackUp(c.extras.Keys, b.State())
-	if err != nil {
+	b.Parts = c.extras.Keys
+	if err := enrollment.CheckBackupHost(b.Parts, b.State()); err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.Parts)) {
@@ -103,9 +101,6 @@ func (c *creation) writeContents(ctx context.Context, state io.Reader, to io.Wri
 	}
 
 	if c.extras.Files {
-		if b.State().Features() < entry.Level8 {
-			return raftfsm.ErrBackupFilesLevel
-		}
 		c.filesProblem, err = w.StoredFiles(ctx, b, filestore.SetsToBackUp(b.State()))
 		if err != nil {
 			return err
