@@ -23,7 +23,7 @@ import (
 // accountNames returns the names that a new account of a person may have, best first.
 func accountNames(v state.View, person *fleet.Operator) []string {
 	switch {
-	case v.Features() < entry.Level8:
+	case v.Features() < accountNamesLevel:
 		return accountname.CandidatesAtLevel7(person)
 	case person.Login == nil && !wasNamedByRoot(v, person):
 		return []string{accountname.Unique(person)}
@@ -65,7 +65,7 @@ func (s *step) isAccountNameTaken(name string) bool {
 				return true
 			}
 			// An account comes with a group of the same name.
-			if s.Features() >= entry.Level8 && slices.Contains(rule.Groups, name) {
+			if s.Features() >= accountNamesLevel && slices.Contains(rule.Groups, name) {
 				return true
 			}
 		}
@@ -76,7 +76,7 @@ func (s *step) isAccountNameTaken(name string) bool {
 // keepAccountLogin stores the signed login from which a new account got its name. The login itself is
 // deleted long before the account, and a replica that is far behind still has to verify the name.
 func (s *step) keepAccountLogin(account *fleet.PersonalAccount, person *fleet.Operator) {
-	if person.Login == nil || s.Features() < entry.Level8 {
+	if person.Login == nil || s.Features() < accountLoginsLevel {
 		return
 	}
 	l := s.Lease(person.Keys[0].ID())
@@ -85,7 +85,7 @@ func (s *step) keepAccountLogin(account *fleet.PersonalAccount, person *fleet.Op
 
 // loadAccountLogin leaves the signatures to checkAccountName.
 func (r *restorer) loadAccountLogin(row *state.AccountLogin) error {
-	if r.step.Features() < entry.Level8 || r.step.PersonalAccount(row.Owner) == nil {
+	if r.step.Features() < accountLoginsLevel || r.step.PersonalAccount(row.Owner) == nil {
 		return errors.New("the login has no personal account, or the feature level does not support it")
 	}
 	if r.step.AccountLogin(row.Owner) != nil {

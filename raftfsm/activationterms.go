@@ -90,7 +90,7 @@ func findActivationCreator(v state.View, a *fleet.Activation) (*activationCreato
 
 	c := &activationCreator{name: p.Operator, request: row.Request}
 	c.current, c.gone = v.Principal(p.Operator, p.Key)
-	if v.Features() < entry.Level5 {
+	if v.Features() < confinedActivationsLevel {
 		return c, nil
 	}
 
@@ -106,7 +106,7 @@ func findActivationCreator(v state.View, a *fleet.Activation) (*activationCreato
 	// The activation of any other operator outlasts their permissions. Their removal ends it from
 	// Level8; before that, it was left to the client that removed them.
 	becameRoleHolder := c.current != nil && c.current.Limited()
-	removed := c.current == nil && v.Features() >= entry.Level8
+	removed := c.current == nil && v.Features() >= orphanedActivationsLevel
 	c.rechecked = atCreation.Limited() || c.lease != nil || removed || (becameRoleHolder && a.Replaces != "")
 	return c, nil
 }

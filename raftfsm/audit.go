@@ -34,7 +34,7 @@ func (f *FSM) SetTrail(t Trail) { f.trail = t }
 // audit appends the audit lines of an accepted entry to the hash chain. answer is what the entry's
 // handler returned. The lines are first collected in s.records, and then numbered and hashed together.
 func (s *step) audit(body entry.Body, answer any, trail Trail) {
-	if s.Features() < entry.Level5 {
+	if s.Features() < auditTrailLevel {
 		return
 	}
 
@@ -66,7 +66,7 @@ func (s *step) appendAuditLines(head state.Audit, trail Trail) {
 		r.Time = now
 		r.Index = s.index
 		r.Prev = head.Hash.String()
-		if t := s.Trust(); t != nil && t.Epoch > 1 && s.Features() >= entry.Level6 {
+		if t := s.Trust(); t != nil && t.Epoch > 1 && s.Features() >= auditEpochLevel {
 			r.Epoch = t.Epoch
 		}
 

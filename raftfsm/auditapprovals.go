@@ -24,7 +24,7 @@ const roleStep = 0
 
 // addApprovalRequest describes the request that an applied signal makes, answers or withdraws.
 func (s *step) addApprovalRequest(a *fleet.Activity, signal *entry.Signal) {
-	if s.Features() < entry.Level7 {
+	if s.Features() < auditApprovalsLevel {
 		return
 	}
 
@@ -80,7 +80,7 @@ func requestedSeconds(v state.View, e *fleet.Execution) int64 {
 
 // addCommandApprovals adds the approval that allowed a new command or session to its line.
 func (s *step) addCommandApprovals() {
-	if s.Features() < entry.Level7 {
+	if s.Features() < auditApprovalsLevel {
 		return
 	}
 

@@ -88,10 +88,10 @@ func describeNotification(content []byte, level uint32) string {
 	}
 
 	fields := notificationFields
-	if level >= entry.Level6 {
+	if level >= auditSinksLevel {
 		fields = sinkLevelFields
 	}
-	if level >= entry.Level7 {
+	if level >= auditDataSyncLevel {
 		fields = slices.Concat(fields, []auditedField{{"S3.Inventory", verbatim}})
 	}
 

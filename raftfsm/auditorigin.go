@@ -12,7 +12,7 @@ import (
 
 // addAuditOrigins adds the person and the claimed address to the lines that an entry caused.
 func (s *step) addAuditOrigins(body entry.Body) {
-	if s.Features() < entry.Level6 {
+	if s.Features() < auditOriginsLevel {
 		return
 	}
 
@@ -33,7 +33,7 @@ func (s *step) addAuditOrigins(body entry.Body) {
 		}
 
 		bySigner := s.by != nil && a.Operator == s.by.Name
-		if bySigner && s.Features() >= entry.Level7 {
+		if bySigner && s.Features() >= auditIssuerLevel {
 			a.NameIssuer(s.by)
 		}
 

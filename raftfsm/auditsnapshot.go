@@ -10,7 +10,6 @@ import (
 	"fmt"
 
 	"fleet/node/fleet"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -45,7 +44,7 @@ func (r *restorer) loadAudit(row *state.Audit) error {
 // delivery state of a notification.
 func (r *restorer) checkAudit() error {
 	head, known := r.step.Audit(), r.old.Audit()
-	if head.Seq != 0 && r.step.Features() < entry.Level5 {
+	if head.Seq != 0 && r.step.Features() < auditTrailLevel {
 		return fmt.Errorf("the snapshot has an audit trail at feature level %d", r.step.Features())
 	}
 
@@ -55,7 +54,7 @@ func (r *restorer) checkAudit() error {
 		return fmt.Errorf("the snapshot's audit trail does not continue line %d", known.Seq)
 	}
 
-	if r.step.Features() < entry.Level5 {
+	if r.step.Features() < auditTrailLevel {
 		return nil
 	}
 

@@ -169,10 +169,10 @@ func isOperationAllowed(op *fleet.Operator, operation string, level uint32, requ
 		}
 		return false
 
-	case operation == entry.KindCancelCommand.Operation() && level >= entry.Level4:
+	case operation == entry.KindCancelCommand.Operation() && level >= sessionPermissionsLevel:
 		return hasUnrestricted(op, entry.KindSendCommand.Operation()) || slices.ContainsFunc(op.May, entry.IsSessionPermission)
 
-	case operation == entry.KindSendCommand.Operation() && level >= entry.Level4:
+	case operation == entry.KindSendCommand.Operation() && level >= sessionPermissionsLevel:
 		return mayOpenSession(op, request)
 	}
 	return false

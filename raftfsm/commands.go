@@ -21,7 +21,7 @@ const countedStates = 11
 
 // sendCommand stores a new command with its document and signed request, and returns its ID.
 func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, error) {
-	if s.Features() >= entry.Level5 && fleet.IsDerivedID(e.ID) {
+	if s.Features() >= derivedIDsLevel && fleet.IsDerivedID(e.ID) {
 		return "", reservedID(e.ID)
 	}
 	c, err := s.commandOf(e, op, nil)

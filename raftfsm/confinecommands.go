@@ -23,7 +23,7 @@ import (
 // that it carries.
 func (c *confinement) requiredCommandPermission(req *entry.SendCommandV1) (policy.Request, error) {
 	r := req.PermissionAt(c.Features())
-	if c.Features() < entry.Level7 {
+	if c.Features() < packageCheckLevel {
 		r.Parameters = req.Parameters // older voters do not exempt policy.PackageCheckParameter
 	}
 

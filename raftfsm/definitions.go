@@ -30,7 +30,7 @@ func applyDefine(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 	if err := checkContents(req, e.Contents); err != nil {
 		return "", err
 	}
-	if s.Features() >= entry.Level7 {
+	if s.Features() >= checkedDigestsLevel {
 		if err := req.CheckDigests(); err != nil {
 			return "", err
 		}
@@ -41,7 +41,7 @@ func applyDefine(s *step, e *entry.Define, op *fleet.Operator) (string, error) {
 			return "", err
 		}
 	}
-	if e.Type == fleet.RoleType && s.Features() >= entry.Level5 {
+	if e.Type == fleet.RoleType && s.Features() >= rolesLevel {
 		if err := s.defineRoles(e, op); err != nil {
 			return "", err
 		}
@@ -183,12 +183,12 @@ func (s *step) moveLabels(d *fleet.Definition, moves []entry.LabelMoveV1) error 
 		// The default label pins a version; without it, the newest applies. ChangedSince detects changes
 		// by the log indexes of versions and labels, and a removed label has none, so record it here.
 		unpins := move.Label == fleet.DefaultLabel && move.From != noVersion && move.From != d.Newest().N
-		if unpins && s.Features() >= entry.Level6 {
+		if unpins && s.Features() >= unpinnedLevel {
 			d.Unpinned = s.index
 		}
 
 		resumes := d.Type == fleet.AssociationType && move.Label == fleet.PausedLabel && move.From != noVersion
-		if resumes && s.Features() >= entry.Level8 {
+		if resumes && s.Features() >= resumedLevel {
 			d.Resumed = s.stamp
 		}
 	}

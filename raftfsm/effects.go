@@ -127,7 +127,7 @@ func (s *step) mayChangeAfterStop(e *fleet.Execution) bool {
 	newest := &e.Steps[len(e.Steps)-1]
 
 	// Below Level8 only onCancel steps may, so a run whose stop waits for another step is stuck.
-	stopWaitsForIt := newest.Protected && !s.ForceStopped(e.ID) && s.Features() >= entry.Level8
+	stopWaitsForIt := newest.Protected && !s.ForceStopped(e.ID) && s.Features() >= protectedStepsLevel
 	return newest.Cleanup || stopWaitsForIt
 }
 

@@ -44,7 +44,7 @@ func ExtendedDeadline(v state.View, c *fleet.Command, stamp int64) (deadline int
 
 // ToleratesDelay reports whether the targets of c may get more time to start if fleet is late.
 func ToleratesDelay(v state.View, c *fleet.Command) bool {
-	if v.Features() < entry.Level7 || c.Urgent() {
+	if v.Features() < extendedDeadlinesLevel || c.Urgent() {
 		return false
 	}
 	if v.PredatesRestore(c.Created) {

@@ -168,7 +168,7 @@ func (f *FSM) evaluate(store *state.Store, index uint64, body entry.Body, commit
 	// pointer to s, which would keep earlier states reachable.
 	defer func() { *s = step{} }()
 
-	if commit && s.Features() >= entry.Level5 {
+	if commit && s.Features() >= auditTrailLevel {
 		txn.Track() // the audit trail describes the rows that changed
 	}
 	value, err := s.run(body)

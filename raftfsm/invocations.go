@@ -164,7 +164,7 @@ func adjustStateCount(c *fleet.Command, s fleet.InvocationState, by int) {
 // explain gives a reason to a row that the state machine ends. Older voters do not store its code.
 func (s *step) explain(row *fleet.Invocation, code fleet.ReasonCode, reason string) {
 	row.Reason = reason
-	if code != "" && s.Features() >= entry.Level8 {
+	if code != "" && s.Features() >= reasonCodesLevel {
 		row.ReasonCodes = []fleet.ReasonCode{code}
 	}
 }

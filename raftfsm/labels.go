@@ -25,7 +25,7 @@ import (
 // updateLabelProofs updates the stored proofs after a host's labels have changed. added is the request
 // that set labels, or nil if labels were removed.
 func (s *step) updateLabelProofs(id fleet.NodeID, added *entry.Authority) error {
-	if s.Features() < entry.Level5 {
+	if s.Features() < signedLabelsLevel {
 		return nil
 	}
 	if added != nil {

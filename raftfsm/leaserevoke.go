@@ -76,7 +76,7 @@ func (s *step) shouldMarkWithdrawn(by *fleet.Operator, l *state.Lease, wholePers
 
 	// The runs of an expired lease may still be cleaning up.
 	expired := l.Revoked == 0
-	return expired && s.Features() >= entry.Level6
+	return expired && s.Features() >= withdrawnLeasesLevel
 }
 
 // checkCanRevoke checks that the signer, by, may revoke l.

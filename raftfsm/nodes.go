@@ -102,7 +102,7 @@ func (s *step) checkCanEnroll(a *fleet.Activation) error {
 
 	// A replacement does not change the number of hosts.
 	hosts := s.NodeCount()
-	if hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.Level5 {
+	if hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= hostLimitLevel {
 		// Do not return Throttled, because joining hosts would retry.
 		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull,
 			"the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).

@@ -147,7 +147,7 @@ func (s *step) setCondition(head *state.Audit, n *entry.Note) bool {
 // A new notification starts at the end of the trail. An edited one keeps its position, so that
 // correcting its destination delivers the lines that were waiting.
 func (s *step) trackDelivery(d *fleet.Definition) {
-	if d.Type != fleet.NotificationType || s.Features() < entry.Level5 {
+	if d.Type != fleet.NotificationType || s.Features() < deliveriesLevel {
 		return
 	}
 

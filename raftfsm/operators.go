@@ -46,7 +46,7 @@ func (s *step) newOperator(o, by *fleet.Operator, kind entry.Kind, a *entry.Auth
 
 	if old := s.Operator(o.Name); old != nil {
 		isRepeat := slices.Equal(old.Keys, o.Keys) && samePermissions(old, o)
-		if isRepeat && s.Features() >= entry.Level4 {
+		if isRepeat && s.Features() >= repeatedOperatorsLevel {
 			return string(o.Name), nil
 		}
 		return "", fleet.Errorf(fleet.Conflict, "operator %q already exists with a different key or permissions", o.Name).
@@ -242,7 +242,7 @@ func deleteOperator(s *step, e *entry.DeleteOperator, by *fleet.Operator) (strin
 	o := s.Operator(fleet.OperatorName(req.Name))
 	if o == nil {
 		revoked := slices.ContainsFunc(s.FormerOperators(), func(f *state.FormerOperator) bool { return string(f.Name) == req.Name })
-		if revoked && s.Features() >= entry.Level4 {
+		if revoked && s.Features() >= repeatedOperatorsLevel {
 			return req.Name, nil
 		}
 		return "", errNoOperator(s.View, fleet.OperatorName(req.Name))

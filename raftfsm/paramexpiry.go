@@ -83,7 +83,7 @@ func applyExpireParameter(s *step, e *entry.ExpireParameter) (any, error) {
 		Name:     d.Name,
 		Versions: []fleet.DefinitionVersion{{N: d.Newest().N + 1, Removed: true, Operator: author, Stamp: s.stamp, Index: s.index}},
 	}
-	if s.Features() < entry.Level8 {
+	if s.Features() < signedExpiryLevel {
 		tombstone.Annotations = []fleet.DefinitionAnnotation{policiesAnnotation(d)}
 	} else if err := s.storeSignedExpiry(d, e.Removal); err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func (r *restorer) expirySigned(d *fleet.Definition) bool {
 	}
 
 	// A replica that has reached the level has already applied every such deletion.
-	if r.old.Features() >= entry.Level8 {
+	if r.old.Features() >= signedExpiryLevel {
 		known := r.old.Definition(d.Type, d.Name)
 		if known == nil || !known.Newest().Removed || known.Newest().N != v.N {
 			return false

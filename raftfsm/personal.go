@@ -28,7 +28,7 @@ const maxGrantGroups = 20
 // grantAccount returns the grant for a new command, or nil if it does not ask for a personal account.
 func (s *step) grantAccount(c *fleet.Command, request []byte, sender *fleet.Operator) (*fleet.AccountGrant, error) {
 	// Until all voters support personal accounts, they treat the placeholder as an ordinary name.
-	if c.RunAs != fleet.Personal || s.Features() < entry.Level7 {
+	if c.RunAs != fleet.Personal || s.Features() < personalAccountsLevel {
 		return nil, nil
 	}
 

@@ -18,7 +18,7 @@ import (
 // because it can have other auditors.
 func checkStillRecorded(v state.View, by *fleet.Operator, id string, set []entry.Tag, removed []string) error {
 	n := v.Node(fleet.NodeID(id))
-	if n == nil || v.Features() < entry.Level6 {
+	if n == nil || v.Features() < recordedHostsLevel {
 		return nil
 	}
 

@@ -15,7 +15,7 @@ func (s *step) recover(r *entry.Recovery) error {
 	// Pausing automation requires Level6. The voter raises the level by
 	// itself when it starts, but that is too late. Do not use MaxLevel here: it differs between
 	// releases, and an entry must have the same effect in all of them.
-	s.SetFeatures(max(s.Features(), entry.Level6), s.stamp)
+	s.SetFeatures(max(s.Features(), recoveredLevel), s.stamp)
 
 	// Marks record how much of the old log each voter had.
 	for _, m := range s.Marks() {

@@ -15,7 +15,7 @@ func (s *step) markRelabeled(written []writtenID) {
 	isLabels := func(id writtenID) bool {
 		return id.typ == entry.KindAddTags.Operation() || id.typ == entry.KindRemoveTags.Operation()
 	}
-	if s.Features() < entry.Level8 || !slices.ContainsFunc(written, isLabels) {
+	if s.Features() < relabeledLevel || !slices.ContainsFunc(written, isLabels) {
 		return
 	}
 

@@ -82,7 +82,7 @@ func signedOperation(body entry.Body) string {
 // permissions had the same time as an earlier request, their order would be lost. Such a change is
 // therefore applied at least one nanosecond after the previous entry.
 func (s *step) requestStamp(operation string, proposed int64) int64 {
-	if s.Features() >= entry.Level5 && changesAccess(operation) {
+	if s.Features() >= orderedAccessLevel && changesAccess(operation) {
 		return max(proposed, s.LastStamp()+1)
 	}
 	return proposed
