@@ -67,7 +67,7 @@ func (f *FSM) WriteState(to io.Writer) error {
 
 // WriteBackup is like WriteState, but includes the invocations of archived commands that the
 // rows function can load.
-func (f *FSM) WriteBackup(to io.Writer, _ uint32, rows func(*fleet.Command) []fleet.Invocation) error {
+func (f *FSM) WriteBackup(to io.Writer, rows func(*fleet.Command) []fleet.Invocation) error {
 	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
 	return current.unarchived(rows).write(to)
 }

@@ -14,7 +14,7 @@
 // delegated to package statewriter.
 //
 // The API uses HTTP/1.1 because each connection serves a single CLI invocation, where HTTP/2
-// multiplexing would only add a second layer of flow stateWriter.
+// multiplexing would only add a second layer of flow control.
 package api
 
 import (
@@ -65,9 +65,8 @@ type StateWriter interface {
 	// local state if stale is set.
 	Read(ctx context.Context, stale bool) (*state.Store, error)
 
-	// WriteState writes a snapshot of the state that Read returns, for a reader at the given
-	// feature level.
-	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
+	// WriteState writes a snapshot of the state that Read returns.
+	WriteState(ctx context.Context, stale bool, to io.Writer) error
 
 	// Presence merges the heartbeats that the voters have received. It must return within seconds
 	// even if voters are unreachable.
@@ -82,8 +81,7 @@ type StateWriter interface {
 	// Blob opens a blob that host produced. The caller must close it.
 	Blob(ctx context.Context, host fleet.NodeID, digest fleet.Digest) (io.ReadCloser, error)
 
-	// ReadOutput fetches the output of a running command from a host. A NotFound error means that
-	// the host's release does not support this.
+	// ReadOutput fetches the output of a running command from a host.
 	ReadOutput(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 
 	// HasProgram reports whether this host stores a binary. KeepProgram stores one, replicates it

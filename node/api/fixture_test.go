@@ -200,7 +200,6 @@ type fakeStateWriter struct {
 	quorum      statewriter.QuorumView
 	eligible    []fleet.NodeID
 	state       []byte // written by WriteState
-	readerLevel uint32 // level passed to the last WriteState
 	hold        chan struct{}
 	output      func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 
@@ -217,8 +216,7 @@ func (f *fakeStateWriter) History(_ context.Context, cmd *fleet.Command) ([]flee
 	return rows, nil
 }
 
-func (f *fakeStateWriter) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
-	f.set(func(f *fakeStateWriter) { f.readerLevel = level })
+func (f *fakeStateWriter) WriteState(ctx context.Context, stale bool, to io.Writer) error {
 	if _, err := f.Read(ctx, stale); err != nil {
 		return err
 	}

@@ -28,8 +28,7 @@ type SignalExecutionRequest struct {
 	IgnoreFreeze bool   `json:"IgnoreFreeze,omitempty"`
 
 	// PackedInstanceIds adds a target to the window of a rollout, for more hosts than Content can
-	// list. It holds 9 bytes for each host, in base64: a zero and the ID's hex digits. It requires
-	// release 0.4.0 on all voters.
+	// list. It holds 9 bytes for each host, in base64: a zero and the ID's hex digits.
 	PackedInstanceIds string `json:"PackedInstanceIds,omitempty"`
 
 	// To start a runbook, set Type, Name, Version and Content: a RunbookInput in JSON. To ask for

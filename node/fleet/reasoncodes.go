@@ -1,7 +1,7 @@
 package fleet
 
 // A reason is text for people. Programs decide by the codes that accompany it, which hosts sign and voters
-// store from feature level 8. Older hosts, voters and records have no codes, so HasReason derives them
+// store from feature level 8. Older records have no codes, so HasReason derives them
 // from the text.
 
 import (

@@ -1,7 +1,7 @@
 package fleet
 
 // This file has the wording of reasons. Nothing in this release depends on it, because each reason
-// has a ReasonCode. But released clients compare these texts, and voters store them in replicated
+// has a ReasonCode. But voters store them in replicated
 // state: see docs/internals/checklists.md before you change one.
 
 import "fleet/node/storedreason"

@@ -359,13 +359,6 @@ func NamesOnOffline(request []byte) bool {
 	return json.Unmarshal(request, &fields) == nil && fields.OnOffline != nil
 }
 
-// NamesCapabilities reports whether an encoded SendCommandV1 has fleet.NeedsParameter, which voters
-// below Level8 treat as an ordinary parameter.
-func NamesCapabilities(request []byte) bool {
-	var r SendCommandV1
-	return json.Unmarshal(request, &r) == nil && r.namesCapabilities()
-}
-
 // PermissionAt is Permission for Apply. Below Level8, the role must allow fleet.NeedsParameter.
 func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
 	need := r.Permission()
@@ -373,12 +366,4 @@ func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
 		need.Parameters[fleet.NeedsParameter] = r.Parameters[fleet.NeedsParameter]
 	}
 	return need
-}
-
-// MarksPackageCheck reports whether an encoded SendCommandV1 has policy.PackageCheckParameter.
-// Voters below Level7 treat that marker as an ordinary parameter, and deny the request
-// if the operator's role is limited to specific documents.
-func MarksPackageCheck(request []byte) bool {
-	var r SendCommandV1
-	return json.Unmarshal(request, &r) == nil && r.checksPackage()
 }

@@ -111,7 +111,7 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 	}
 
 	if m := sr.cfg.Voter(); m != nil {
-		s.Warnings = append(s.Warnings, sr.memberWarnings(m, now)...)
+		s.Warnings = append(s.Warnings, sr.memberWarnings(m)...)
 
 		// Leave out the silenced warnings. Silences are in the replicated state, which other hosts lack.
 		silences, _ := m.Store().Silences(now.UnixNano())
@@ -129,7 +129,7 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 }
 
 // memberWarnings returns the warnings that only a quorum member can report.
-func (sr *Reporter) memberWarnings(m *voter.Voter, now time.Time) []fleet.Warning {
+func (sr *Reporter) memberWarnings(m *voter.Voter) []fleet.Warning {
 	ws := m.QuorumWarnings()
 	ws = append(ws, m.FleetWarnings()...)
 

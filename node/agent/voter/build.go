@@ -40,7 +40,6 @@ import (
 	"fleet/node/operator/datasync"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
@@ -157,7 +156,7 @@ func (v *Voter) buildFeatures() {
 		Trail:   v.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
-			return v.StateWriter.WriteState(ctx, false, entry.MaxLevel, to)
+			return v.StateWriter.WriteState(ctx, false, to)
 		},
 		Key: func() (identity.PrivateKey, bool) {
 			return v.Member.Key, v.Trust().IsVoter(v.ID(), v.Member.Key.Public())

@@ -3,7 +3,6 @@
 package apicall
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 	"strconv"
@@ -15,7 +14,6 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/trust/authz"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -142,17 +140,6 @@ func (c *Call) ReadScope(ctx context.Context) error {
 	}
 	c.Scope, err = c.ScopeIn(store.Snapshot())
 	return err
-}
-
-// ClientLevel returns the highest feature level that the client can read. Release 0.2.0 does
-// not send the header.
-func (c *Call) ClientLevel() (uint32, error) {
-	text := cmp.Or(c.Header.Get(client.LevelHeader), "0")
-	level, err := strconv.ParseUint(text, 10, 32)
-	if err != nil {
-		return 0, fleet.Errorf(fleet.Invalid, "%s: %.20q is not a number", client.LevelHeader, text)
-	}
-	return max(uint32(level), entry.Level4), nil
 }
 
 // DeclaredLevel returns the newest feature level that the caller can read, if it sent one.

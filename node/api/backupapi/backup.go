@@ -11,7 +11,6 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
-	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -36,7 +35,7 @@ func (h *Handlers) CreateBackup(ctx context.Context, c *apicall.Call, req *fleet
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/octet-stream")
-	return h.StateWriter.WriteState(ctx, c.Stale, entry.MaxLevel, c.StreamWriter())
+	return h.StateWriter.WriteState(ctx, c.Stale, c.StreamWriter())
 }
 
 // DescribeBackupSchedules lists the schedules, with each one's next run and its status on each voter.

@@ -14,7 +14,7 @@ import (
 
 // StateWriter has the methods of statewriter.Writer that the handlers use.
 type StateWriter interface {
-	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
+	WriteState(ctx context.Context, stale bool, to io.Writer) error
 }
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.

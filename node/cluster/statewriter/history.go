@@ -87,13 +87,12 @@ func (w *Writer) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
 
 // WriteState writes a snapshot that includes every write acknowledged before the call, or the
 // local state if stale is set. Archived invocations are inlined, so the snapshot is
-// self-contained; an archive that no host has is referenced by its digest. level is the
-// highest feature level that the reader supports.
-func (w *Writer) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
+// self-contained; an archive that no host has is referenced by its digest.
+func (w *Writer) WriteState(ctx context.Context, stale bool, to io.Writer) error {
 	if _, err := w.Read(ctx, stale); err != nil {
 		return err
 	}
-	return w.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
+	return w.cfg.FSM.WriteBackup(to, func(cmd *fleet.Command) []fleet.Invocation {
 		rows, err := w.History(ctx, cmd)
 		if err != nil {
 			w.cfg.Logger.Warn("cannot include a command's archived results in the backup", "command", cmd.ID, "err", err)

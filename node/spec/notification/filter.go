@@ -23,7 +23,7 @@ const (
 	PatchReport    = "patch-report"
 )
 
-// Heartbeat is the preset that sends an event every minute. It requires entry.Level6.
+// Heartbeat is the preset that sends an event every minute.
 const Heartbeat = "heartbeat"
 
 // Lead returns how long before a window a notification announces it, or 0 if its Lead is invalid.

@@ -72,17 +72,6 @@ func ParseAtLevel7(name string, content []byte) (*fleet.AccessRole, error) {
 	return parse(name, content, scopeAtLevel7)
 }
 
-// LimitsPackages reports whether the content of a role has a rule that limits DefinePackage.
-func LimitsPackages(content []byte) bool {
-	var role fleet.AccessRole
-	if json.Unmarshal(content, &role) != nil {
-		return false
-	}
-	return slices.ContainsFunc(role.Rules, func(r fleet.AccessRule) bool {
-		return hasLimits(&r) && slices.Contains(r.Operations, DefinePackage)
-	})
-}
-
 func parse(name string, content []byte, scopeOf func(operation string) Scope) (*fleet.AccessRole, error) {
 	invalid := func(format string, args ...any) (*fleet.AccessRole, error) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", format, args...)

@@ -83,7 +83,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		// A backup must be self-contained.
 		m := f.Nodes[leader].Voter()
 		var backup bytes.Buffer
-		testcheck.NoError(t, m.StateWriter.WriteState(t.Context(), false, entry.MaxLevel, &backup))
+		testcheck.NoError(t, m.StateWriter.WriteState(t.Context(), false, &backup))
 		fsm := raftfsm.New(f.Credential.Fleet)
 		testcheck.NoError(t, fsm.Restore(io.NopCloser(&backup)))
 		if rows := fsm.Store().Invocations(id); len(rows) != 4 || rows[0].State != fleet.Success {
@@ -111,7 +111,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		t.Log(err)
 
 		backup.Reset()
-		if err := m.StateWriter.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
+		if err := m.StateWriter.WriteState(t.Context(), false, &backup); err != nil {
 			t.Errorf("backup with a lost history: got %v, want success", err)
 		}
 		fsm = raftfsm.New(f.Credential.Fleet)
