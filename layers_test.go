@@ -322,8 +322,7 @@ var rules = []rule{
 			{"imported constant", in("node/node.go", `import ("strings"; "fleet/node/fleet"); var _ = strings.HasSuffix(u.Problem, fleet.X)`), "use a"},
 			{"call", in("node/node.go", `import "strings"; var _, _ = strings.CutPrefix(e.Message, ErrX.Error())`), "use a fleet.Cause"},
 			{"comparison", in("node/node.go", `import "fleet/node/fleet"; var _ = row.Reason == fleet.ReasonOffline`), "use a fleet.Cause"},
-			{"code from text", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.HostBusy.In(row.Reason)`), "use the method Has"},
-			{"remark from text", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.ParsePatchRemark(text)`), "use the method Has"},
+			{"remark from text", in("node/node.go", `import "fleet/node/fleet"; var _ = fleet.ParsePatchRemark(text)`), "use the method Remark"},
 		},
 		good: []example{
 			{"a value", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), path)`), ""},

@@ -27,9 +27,6 @@ var (
 	messageName = regexp.MustCompile(`(Error\(\)|[mM]essage|[rR]eason|[pP]roblem|TraceOutput|Stale)$`)
 	textSearch  = regexp.MustCompile(`^strings\.(Contains|Index|Cut|(Has|Cut)(Prefix|Suffix))$`) // trimming decides nothing
 	hasWord     = regexp.MustCompile(`[A-Za-z]{2}`)
-
-	// These functions of package fleet derive a code from text alone.
-	fromTextAlone = regexp.MustCompile(`^fleet\.(ParsePatchRemark|FellSilent|OutputWasCut)$`)
 )
 
 func checkWording(t tree) (findings []string) {
@@ -50,7 +47,7 @@ func checkWording(t tree) (findings []string) {
 			case searchesMessage(s, n, constants), comparesReason(n):
 				findings = append(findings, s.at(n)+": use a fleet.Cause or a fleet.ReasonCode")
 			case ignoresCodes(n):
-				findings = append(findings, s.at(n)+": use the method Has or Remark of the value that has the text")
+				findings = append(findings, s.at(n)+": use the method Remark of the value that has the text")
 			}
 		}
 	})
@@ -107,13 +104,5 @@ func comparesReason(n ast.Node) bool {
 // ignoresCodes reports whether n translates a text although it may come with codes.
 func ignoresCodes(n ast.Node) bool {
 	call, ok := n.(*ast.CallExpr)
-	if !ok || len(call.Args) != 1 {
-		return false
-	}
-	function := types.ExprString(call.Fun)
-	isIn := strings.HasPrefix(function, "fleet.") && strings.HasSuffix(function, ".In")
-	return fromTextAlone.MatchString(function) || (isIn && messageName.MatchString(types.ExprString(call.Args[0])) && !isCause(function))
+	return ok && types.ExprString(call.Fun) == "fleet.ParsePatchRemark"
 }
-
-// isCause tells Cause.In from ReasonCode.In for the one cause whose argument is an error named "problem".
-func isCause(function string) bool { return function == "fleet.LeaseOutdated.In" }

@@ -1,8 +1,7 @@
 package fleet
 
 // A reason is text for people. Programs decide by the codes that accompany it, which hosts sign and voters
-// store from feature level 8. Older records have no codes, so HasReason derives them
-// from the text.
+// store from feature level 8. Older records have no codes, so HasReason derives them from the text.
 
 import (
 	"cmp"
@@ -59,14 +58,6 @@ const (
 	PatchRunMissed  ReasonCode = "PatchRunMissed"
 	SnapshotChanged ReasonCode = "SnapshotChanged"
 	AgentLacksTable ReasonCode = "AgentLacksTable"
-)
-
-// Codes that are never sent. Only In finds them.
-const (
-	NewlyApproved  ReasonCode = "NewlyApproved"
-	VoterFenced    ReasonCode = "VoterFenced"
-	LinesRemoved   ReasonCode = "LinesRemoved"
-	BinaryTooLarge ReasonCode = "BinaryTooLarge"
 )
 
 // HasReason reports whether a reason has the code want. It looks at the text only if there are no codes.
@@ -169,13 +160,3 @@ func (e *InvocationEvent) Code() ReasonCode {
 
 // PlainReason rewords a stored reason for people. Use it only for display.
 func PlainReason(reason string) string { return storedreason.PlainReason(reason) }
-
-// In reports whether a text implies the code, in the wording of releases up to 0.5.0. It is kept for
-// backward compatibility: prefer the method Has of the value that has the text.
-func (c ReasonCode) In(reason string) bool { return HasReason(c, reason) }
-
-// FellSilent is HostSilent.In, kept for backward compatibility.
-func FellSilent(reason string) bool { return HostSilent.In(reason) }
-
-// OutputWasCut is OutputCut.In, kept for backward compatibility.
-func OutputWasCut(reason string) bool { return OutputCut.In(reason) }

@@ -11,14 +11,12 @@ func TestQuotedTextHasNoCode(t *testing.T) {
 		OutputLost:       ReasonOutputLost,
 		NoCanary:         ReasonNoCanary + " or needs an upgrade",
 		PatchesUnmatched: "task patch: --only a,b" + ReasonUnmatched + "; 1 not fully patched",
-		NewlyApproved:    "stale: " + ReasonNewlyApproved + "2026-01-02; run fleet patch scan",
-		BinaryTooLarge:   "a program of 70000000 bytes: at most 67108864",
 		AgentLacksTable:  "the agent is older than 0.4.0: upgrade it",
 	} {
-		if !code.In(reason) {
+		if !HasReason(code, reason) {
 			t.Errorf("%q lacks the code %s", reason, code)
 		}
-		if quoted := `the script printed "` + reason + `"`; code.In(quoted) {
+		if quoted := `the script printed "` + reason + `"`; HasReason(code, quoted) {
 			t.Errorf("%q has the code %s", quoted, code)
 		}
 	}
