@@ -1,15 +1,14 @@
 // Package apicheck compares the Go library of two source trees, and reports the changes that can
 // stop a program from compiling. Its test compares this tree with the last release (make check-api).
 //
-// The library is the packages in the table of Page, and every type of another package that they
-// expose. golang.org/x/exp/apidiff judges the changes.
+// The library is what the packages in the table of Page declare. A program can only pass on the values
+// of other packages' types, so those types can change. golang.org/x/exp/apidiff judges the changes.
 package apicheck
 
 import (
 	"errors"
 	"fmt"
 	"go/types"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,36 +26,34 @@ const module = "fleet"
 
 // Breaks returns the incompatible changes from the tree in oldDir to the one in newDir.
 func Breaks(oldDir, newDir string) ([]string, error) {
-	promised, err := loadLibrary(oldDir)
+	promised, err := listLibrary(oldDir)
 	if err != nil {
 		return nil, err
 	}
-	listed, err := loadLibrary(newDir)
+	listed, err := listLibrary(newDir)
 	if err != nil {
 		return nil, err
 	}
 
-	var breaks []string
-	before := newSurface()
-	for _, path := range slices.Sorted(maps.Keys(promised)) {
-		if listed[path] == nil {
-			breaks = append(breaks, fmt.Sprintf("package %s: removed, or no longer listed in %s", path, Page))
-			continue
+	var breaks, remaining []string
+	for _, path := range promised {
+		if slices.Contains(listed, path) {
+			remaining = append(remaining, path)
+		} else {
+			breaks = append(breaks, fmt.Sprintf("package %s: no longer in the library", path))
 		}
-		before.addPackage(promised[path])
+	}
+	if len(remaining) == 0 {
+		return breaks, nil
 	}
 
-	// A type may have moved and left an alias that the library itself does not use, so load every
-	// package that had a part of the surface.
-	current, err := load(newDir, before.packagePaths())
+	before, err := loadSurface(oldDir, remaining)
 	if err != nil {
 		return nil, err
 	}
-	after := newSurface()
-	for _, name := range before.names {
-		if p := current[name.path]; p != nil {
-			after.add(p.Scope().Lookup(name.identifier))
-		}
+	after, err := loadSurface(newDir, remaining)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, change := range apidiff.Changes(before.merged, after.merged).Changes {
@@ -64,7 +61,27 @@ func Breaks(oldDir, newDir string) ([]string, error) {
 			breaks = append(breaks, strings.ReplaceAll(change.Message, exportedMark, ""))
 		}
 	}
+	slices.Sort(breaks)
 	return breaks, nil
+}
+
+// Unexpected compares breaks with a list of accepted ones, which has one on each line. It returns the
+// breaks that the list lacks, and the lines that match no break.
+//
+// Indentation is ignored, as are empty lines and those that start with "#".
+func Unexpected(breaks []string, list string) (unaccepted, stale []string) {
+	var accepted []string
+	for line := range strings.Lines(list) {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
+			accepted = append(accepted, line)
+		}
+	}
+	return without(breaks, accepted), without(accepted, breaks)
+}
+
+func without(all, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(others, s) })
 }
 
 var (
@@ -72,8 +89,9 @@ var (
 	codeInCell = regexp.MustCompile("`([^`]+)`")
 )
 
-// loadLibrary returns the packages that a tree's Page lists, by import path.
-func loadLibrary(dir string) (map[string]*types.Package, error) {
+// listLibrary returns the sorted import paths of the packages that a tree's Page lists, and that a
+// program can import.
+func listLibrary(dir string) ([]string, error) {
 	page, err := os.ReadFile(filepath.Join(dir, Page))
 	if err != nil {
 		return nil, err
@@ -89,17 +107,24 @@ func loadLibrary(dir string) (map[string]*types.Package, error) {
 		return nil, fmt.Errorf("%s has no table of packages", Page)
 	}
 
-	library, err := load(dir, patterns)
+	found, err := load(dir, packages.NeedName|packages.NeedFiles, patterns)
 	if err != nil {
 		return nil, err
 	}
-	paths := slices.Collect(maps.Keys(library))
+	var paths []string
+	for _, p := range found {
+		if len(p.GoFiles) > 0 && p.Name != "main" && !isInternal(p.PkgPath) {
+			paths = append(paths, p.PkgPath)
+		}
+	}
+	slices.Sort(paths)
+
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(paths, func(path string) bool { return matches(pattern, path) }) {
 			return nil, fmt.Errorf("%s lists %s, which does not exist", Page, pattern)
 		}
 	}
-	return library, nil
+	return paths, nil
 }
 
 func matches(pattern, path string) bool {
@@ -107,33 +132,30 @@ func matches(pattern, path string) bool {
 	return path == root || (withChildren && strings.HasPrefix(path, root+"/"))
 }
 
-// load returns the packages of a tree that exist and that a program can import, by import path.
-// It reads the compiler's export data, which other builds of the same source leave in the build cache.
-func load(dir string, patterns []string) (map[string]*types.Package, error) {
-	config := &packages.Config{
-		Dir:        dir,
-		Mode:       packages.NeedName | packages.NeedFiles | packages.NeedTypes,
-		BuildFlags: []string{"-trimpath", "-buildvcs=false"},
-	}
-	found, err := packages.Load(config, patterns...)
+// loadSurface returns the declarations of some packages of a tree. It reads the compiler's export data,
+// which other builds of the same source leave in the build cache.
+func loadSurface(dir string, paths []string) (*surface, error) {
+	found, err := load(dir, packages.NeedName|packages.NeedTypes, paths)
 	if err != nil {
 		return nil, err
 	}
 
-	loaded := map[string]*types.Package{}
+	var library []*types.Package
 	for _, p := range found {
-		if len(p.GoFiles) == 0 || p.Name == "main" || isInternal(p.PkgPath) {
-			continue
-		}
 		if len(p.Errors) > 0 {
 			return nil, fmt.Errorf("load %s: %w", p.PkgPath, p.Errors[0])
 		}
 		if p.IllTyped {
 			return nil, errors.New("a dependency of " + p.PkgPath + " does not compile")
 		}
-		loaded[p.PkgPath] = p.Types
+		library = append(library, p.Types)
 	}
-	return loaded, nil
+	return newSurface(library), nil
+}
+
+func load(dir string, mode packages.LoadMode, patterns []string) ([]*packages.Package, error) {
+	config := &packages.Config{Dir: dir, Mode: mode, BuildFlags: []string{"-trimpath", "-buildvcs=false"}}
+	return packages.Load(config, patterns...)
 }
 
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }

@@ -20,8 +20,8 @@ var released = tree{
 	Page:           "| Packages | Use |\n|---|---|\n| `lib`, `op/...` | Not `spec` |\n",
 	"lib/lib.go":   `type Host struct{ Name string }; func (Host) Up() bool { return true }; type List[T any] struct{ Items []T }`,
 	"op/run/a.go":  `import "fleet/lib"; func Run(lib.Host, lib.List[lib.Host]) {}`,
-	"op/plan/a.go": `import "fleet/spec"; type Plan struct{ Rule *spec.Rule; cache spec.Cache }`,
-	"spec/a.go":    `type Rule struct{ Limits []Limit }`,
+	"op/plan/a.go": `import "fleet/spec"; type Plan struct{ spec.Limit; Rule *spec.Rule; cache spec.Cache }; func Use(*spec.Rule) {}`,
+	"spec/a.go":    `type Rule struct{ Name string }`,
 	"spec/b.go":    `type Limit struct{ Max int }`,
 	"spec/c.go":    `type Cache struct{ Size int }; func Parse() {}`,
 }
@@ -50,7 +50,7 @@ func write(t *testing.T, changes tree) string {
 	return dir
 }
 
-// Each change to a small library is reported exactly if it can stop a program from compiling.
+// Each change to a small library is reported exactly if it breaks what Page promises.
 func TestBreaks(t *testing.T) {
 	oldDir := write(t, nil)
 	moveHostAndList := `import "fleet/moved"; type Host = moved.Host; type List[T any] = moved.List[T]`
@@ -66,11 +66,19 @@ func TestBreaks(t *testing.T) {
 		}},
 		"types move and leave aliases": {changes: tree{
 			"lib/lib.go": moveHostAndList,
-			"spec/b.go":  `import "fleet/moved"; type Limit = moved.Bound`,
-			"spec/a.go":  `import "fleet/moved"; type Rule struct{ Limits []moved.Bound }`,
 			"moved/a.go": `type Host struct{ Name string }; func (Host) Up() bool { return true }
-				type List[T any] struct{ Items []T }; type Bound struct{ Max int }`,
+				type List[T any] struct{ Items []T }`,
 		}},
+		"a type of another package changes": {changes: tree{"spec/a.go": `type Rule struct{ ID int }`}},
+		"a type of another package moves": {changes: tree{
+			"op/plan/a.go": `import ("fleet/moved"; "fleet/spec"); type Plan struct{ spec.Limit; Rule *moved.Policy }; func Use(*moved.Policy) {}`,
+			"spec/a.go":    removed,
+			"moved/a.go":   `type Policy struct{}`,
+		}},
+		"a value of another package can no longer be passed on": {
+			changes: tree{"op/plan/a.go": `import "fleet/spec"; type Plan struct{ spec.Limit; Rule *spec.Rule }; func Use(*spec.Cache) {}`},
+			want:    []string{"op/plan.Use: changed from func(*spec.Rule) to func(*spec.Cache)"},
+		},
 		"a type loses a method as it moves": {
 			changes: tree{
 				"lib/lib.go": moveHostAndList,
@@ -78,21 +86,13 @@ func TestBreaks(t *testing.T) {
 			},
 			want: []string{"lib.Host.Up: removed"},
 		},
-		"an exposed type moves without an alias": {
-			changes: tree{
-				"spec/a.go":  `import "fleet/moved"; type Rule struct{ Limits []moved.Limit }`,
-				"spec/b.go":  removed,
-				"moved/a.go": `type Limit struct{ Max int }`,
-			},
-			want: []string{"spec.Limit: removed", "spec.Rule.Limits: changed from []spec.Limit to []moved.Limit"},
-		},
 		"a signature changes": {
 			changes: tree{"op/run/a.go": `import "fleet/lib"; func Run(lib.Host, lib.List[string]) {}`},
 			want:    []string{"op/run.Run: changed from func(lib.Host, lib.List[lib.Host]) to func(lib.Host, lib.List[string])"},
 		},
-		"a type changes that is exposed through another": {
+		"an embedded type changes": {
 			changes: tree{"spec/b.go": `type Limit struct{ Max string }`},
-			want:    []string{"spec.Limit.Max: changed from int to string"},
+			want:    []string{"op/plan.Plan.Max: changed from int to string", "spec.Limit.Max: changed from int to string"},
 		},
 		"an unexported field prevents ==": {
 			changes: tree{"spec/c.go": `type Cache struct{ Sizes []int }`},
@@ -100,11 +100,11 @@ func TestBreaks(t *testing.T) {
 		},
 		"a package is removed": {
 			changes: tree{"op/run/a.go": removed},
-			want:    []string{"package fleet/op/run: removed, or no longer listed in " + Page},
+			want:    []string{"package fleet/op/run: no longer in the library"},
 		},
 		"the page drops a package": {
 			changes: tree{Page: "| `op/...` | |\n"},
-			want:    []string{"package fleet/lib: removed, or no longer listed in " + Page},
+			want:    []string{"package fleet/lib: no longer in the library"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -121,15 +121,32 @@ func TestBreaks(t *testing.T) {
 
 // If the library cannot be read, the check fails instead of comparing less.
 func TestUnreadableLibrary(t *testing.T) {
+	oldDir := write(t, nil)
+
 	for want, changes := range map[string]tree{
 		"has no table of packages":               {Page: "Use `lib`.\n"},
 		"lists fleet/typo, which does not exist": {Page: "| `lib`, `op/...`, `typo` | |\n"},
 		"load fleet/op/run":                      {"op/run/a.go": `func Run(Missing) {}`},
 	} {
-		_, err := loadLibrary(write(t, changes))
+		_, err := Breaks(oldDir, write(t, changes))
 
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got the error %v, want one with %q", err, want)
 		}
+	}
+}
+
+// A break must be in the list, and each line of the list must still be a break.
+func TestUnexpected(t *testing.T) {
+	breaks := []string{"lib.A: removed", "lib.B: removed", "lib.C: removed"}
+	const list = "# A comment.\nlib.A: removed\n\n        lib.B: removed\nlib.D: removed\n"
+
+	unaccepted, stale := Unexpected(breaks, list)
+
+	if want := []string{"lib.C: removed"}; !slices.Equal(unaccepted, want) {
+		t.Errorf("got the unaccepted breaks %q, want %q", unaccepted, want)
+	}
+	if want := []string{"lib.D: removed"}; !slices.Equal(stale, want) {
+		t.Errorf("got the stale lines %q, want %q", stale, want)
 	}
 }

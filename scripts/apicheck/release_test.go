@@ -3,47 +3,35 @@
 package apicheck
 
 import (
-	"flag"
 	"os"
-	"os/exec"
-	"path/filepath"
+	"strings"
 	"testing"
 
 	"fleet/node/lib/testcheck"
 	"fleet/scripts/upgrade"
 )
 
-const treeRoot = "../.."
+const (
+	treeRoot     = "../.."
+	acceptedFile = "accepted.txt"
+)
 
-var release = flag.String("release", upgrade.Last, "the release to compare this tree with")
-
-// A program that uses the library of the last release must compile with this tree.
+// A program that uses the library of the last release must compile with this tree, except for the
+// accepted breaks.
 func TestReleasedLibrary(t *testing.T) {
-	released := upgrade.Source(t, *release)
+	accepted, err := os.ReadFile(acceptedFile)
+	testcheck.NoError(t, err)
 
-	breaks, err := Breaks(released, treeRoot)
-	if err != nil {
-		t.Fatal(err)
+	breaks, err := Breaks(upgrade.Source(t, upgrade.Last), treeRoot)
+	testcheck.NoError(t, err)
+
+	unaccepted, stale := Unexpected(breaks, string(accepted))
+	if len(unaccepted) > 0 {
+		t.Errorf("these changes are incompatible with release %s; undo them, or paste them into scripts/apicheck/%s:\n%s",
+			upgrade.Last, acceptedFile, strings.Join(unaccepted, "\n"))
 	}
-
-	for _, change := range breaks {
-		t.Errorf("incompatible with release %s: %s", *release, change)
-	}
-}
-
-// Release 0.5.0 moved types without leaving aliases, so the comparison with it does not protect those
-// that were added since. A program that names them compiles with 0.4.0, and must do so with this tree.
-func TestReleasedNamesOf040(t *testing.T) {
-	const program = "testdata/release040"
-	released := upgrade.Source(t, "0.4.0")
-	testcheck.NoError(t, os.CopyFS(filepath.Join(released, "scripts/apicheck", program), os.DirFS(program)))
-
-	for name, dir := range map[string]string{"release 0.4.0": released, "this tree": treeRoot} {
-		build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "./scripts/apicheck/"+program)
-		build.Dir = dir
-
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Errorf("the program does not compile with %s: %v\n%s", name, err, out)
-		}
+	if len(stale) > 0 {
+		t.Errorf("these lines match no change since release %s; delete them from scripts/apicheck/%s:\n%s",
+			upgrade.Last, acceptedFile, strings.Join(stale, "\n"))
 	}
 }

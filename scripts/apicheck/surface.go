@@ -1,8 +1,8 @@
 package apicheck
 
 // apidiff compares one package at a time, and knows a type of another package only by its name. It
-// would miss a change in such a type, and report one that moves and leaves an alias. Within a single
-// package it gets both right, so this file copies all that a program can reach into one package.
+// would report a type that moves and leaves an alias. Within a single package it gets that right, so
+// this file copies the whole library into one package.
 
 import (
 	"go/token"
@@ -15,64 +15,89 @@ import (
 // apidiff looks only at names that start with a capital letter.
 const exportedMark = "Ξ"
 
-// A qualifiedName is where a declaration is in its own tree.
-type qualifiedName struct{ path, identifier string }
-
-// A surface is a set of declarations, with all the types that they expose.
+// A surface is the declarations of a library.
 type surface struct {
-	merged *types.Package
-	names  []qualifiedName // of the exported declarations in merged
-	copies map[types.Type]types.Type
+	merged  *types.Package
+	library []*types.Package
+	adopted map[*types.Named]bool // the types of other packages that count as the library's
+	copies  map[types.Type]types.Type
 }
 
-func newSurface() *surface {
-	return &surface{merged: types.NewPackage(module, module), copies: map[types.Type]types.Type{}}
-}
-
-// packagePaths returns the packages from which the declarations come.
-func (s *surface) packagePaths() (paths []string) {
-	for _, name := range s.names {
-		paths = append(paths, name.path)
+func newSurface(library []*types.Package) *surface {
+	s := &surface{
+		merged:  types.NewPackage(module, module),
+		library: library,
+		adopted: map[*types.Named]bool{},
+		copies:  map[types.Type]types.Type{},
 	}
-	slices.Sort(paths)
-	return slices.Compact(paths)
+
+	var exported []types.Object
+	for _, p := range library {
+		for _, name := range p.Scope().Names() {
+			if token.IsExported(name) {
+				exported = append(exported, p.Scope().Lookup(name))
+			}
+		}
+	}
+
+	for _, o := range exported {
+		if _, isType := o.(*types.TypeName); isType {
+			s.adopt(o.Type())
+		}
+	}
+	for _, o := range exported {
+		s.add(o)
+	}
+	return s
 }
 
-func (s *surface) addPackage(p *types.Package) {
-	for _, name := range p.Scope().Names() {
-		if token.IsExported(name) {
-			s.add(p.Scope().Lookup(name))
+// adopt marks a type that the library names, perhaps by an alias, and the types that it embeds. To a
+// program, their fields and methods are the library's.
+func (s *surface) adopt(t types.Type) {
+	if pointer, isPointer := types.Unalias(t).(*types.Pointer); isPointer {
+		t = pointer.Elem()
+	}
+	named, isNamed := types.Unalias(t).(*types.Named)
+	if !isNamed || s.adopted[named.Origin()] {
+		return
+	}
+	s.adopted[named.Origin()] = true
+
+	if fields, isStruct := named.Underlying().(*types.Struct); isStruct {
+		for f := range fields.Fields() {
+			if f.Embedded() {
+				s.adopt(f.Type())
+			}
 		}
 	}
 }
 
-// add copies a declaration. It does nothing for nil.
+func (s *surface) inLibrary(o types.Object) bool { return slices.Contains(s.library, o.Pkg()) }
+
+// add copies a declaration.
 func (s *surface) add(o types.Object) {
 	switch o := o.(type) {
 	case *types.Const:
-		s.declare(o, types.NewConst(token.NoPos, s.merged, mergedName(o), s.copyType(o.Type()), o.Val()))
+		s.declare(types.NewConst(token.NoPos, s.merged, s.mergedName(o), s.copyType(o.Type()), o.Val()))
 	case *types.Var:
-		s.declare(o, s.newVar(mergedName(o), s.copyType(o.Type())))
+		s.declare(s.newVar(s.mergedName(o), s.copyType(o.Type())))
 	case *types.Func:
-		s.declare(o, types.NewFunc(token.NoPos, s.merged, mergedName(o), s.copySignature(o.Signature(), nil)))
+		s.declare(types.NewFunc(token.NoPos, s.merged, s.mergedName(o), s.copySignature(o.Signature(), nil)))
 	case *types.TypeName:
 		s.copyType(o.Type()) // which declares it
 	}
 }
 
-// declare makes the copy of a declaration visible to apidiff, if a program can name the original.
-func (s *surface) declare(original, copied types.Object) {
-	if !copied.Exported() {
-		return
-	}
-	if duplicate := s.merged.Scope().Insert(copied); duplicate == nil {
-		s.names = append(s.names, qualifiedName{original.Pkg().Path(), original.Name()})
+// declare makes the copy of a declaration visible to apidiff, if the library exports the original.
+func (s *surface) declare(copied types.Object) {
+	if copied.Exported() {
+		s.merged.Scope().Insert(copied)
 	}
 }
 
-func mergedName(o types.Object) string {
+func (s *surface) mergedName(o types.Object) string {
 	name := strings.TrimPrefix(o.Pkg().Path(), module+"/") + "." + o.Name()
-	if o.Exported() && inModule(o) && !isInternal(o.Pkg().Path()) {
+	if o.Exported() && s.inLibrary(o) {
 		return exportedMark + name
 	}
 	return name
@@ -132,8 +157,8 @@ func (s *surface) copyAlias(t *types.Alias) types.Type {
 	}
 
 	copied := s.copyType(target)
-	if inModule(t.Obj()) && t.TypeArgs().Len() == 0 {
-		s.declare(t.Obj(), types.NewTypeName(token.NoPos, s.merged, mergedName(t.Obj()), copied))
+	if s.inLibrary(t.Obj()) && t.TypeArgs().Len() == 0 {
+		s.declare(types.NewTypeName(token.NoPos, s.merged, s.mergedName(t.Obj()), copied))
 	}
 	return copied
 }
@@ -149,11 +174,19 @@ func (s *surface) copyNamed(t *types.Named) types.Type {
 		return t
 	}
 
-	copied := types.NewNamed(types.NewTypeName(token.NoPos, s.merged, mergedName(t.Obj()), nil), nil, nil)
+	copied := types.NewNamed(types.NewTypeName(token.NoPos, s.merged, s.mergedName(t.Obj()), nil), nil, nil)
 	s.copies[t] = copied // before its parts, which can refer to it
-	s.declare(t.Obj(), copied.Obj())
+	s.declare(copied.Obj())
 
 	copied.SetTypeParams(s.copyTypeParams(t.TypeParams()))
+
+	// Of a type outside the library, only the identity is kept. apidiff does not see its name, and only
+	// checks that the type which replaces it is the same everywhere.
+	if inModule(t.Obj()) && !s.inLibrary(t.Obj()) && !s.adopted[t] {
+		copied.SetUnderlying(types.NewStruct(nil, nil))
+		return copied
+	}
+
 	copied.SetUnderlying(s.copyType(t.Underlying()))
 	for m := range t.Methods() {
 		copied.AddMethod(s.copyMethod(m, m.Signature().Recv()))
