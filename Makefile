@@ -233,7 +233,6 @@ test-faults-disks: ## as root: real voters on disks that are full, slow, hung, b
 .PHONY: test-upgrade
 test-upgrade: ## run released binaries and library examples beside this tree: upgrades, downgrades and backups (ORDERS=1 SEED=1)
 	@$(GOTEST) only -tags upgrade $(TESTFLAGS) ./scripts/upgrade
-	@$(GOTEST) only -run '^TestReleasedClientPatches$$' ./node/cli -released $(TESTFLAGS)
 
 .PHONY: check-api
 check-api: ## check that the Go library is compatible with that of the last release

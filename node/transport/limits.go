@@ -41,8 +41,7 @@ type Limits struct {
 // connection.
 func DefaultLimits() Limits {
 	return Limits{
-		// Hosts on older releases keep two connections each. An eighth of the file descriptors is
-		// reserved for other uses.
+		// An eighth of the file descriptors is reserved for other uses.
 		Total:      min(32768, fileLimit()/8*7),
 		Handshakes: 512,
 		PerSource:  256,

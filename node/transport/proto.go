@@ -23,7 +23,7 @@ const (
 	Return  Proto = "fleet-return"  // opened by a host when a quorum member has a client waiting for it
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes
-	Duplex    Proto = "fleet-duplex"    // opened by a host, for its calls to a quorum member and that member's to it (node/peer/rpc)
+	Duplex    Proto = "fleet-duplex"    // opened by a host to a voter, for RPC in both directions (node/peer/rpc)
 	Copy      Proto = "fleet-copy"      // chunks of files between hosts (node/feature/transfer)
 	Download  Proto = "http/1.1"        // curl in a join script (node/feature/joindownload)
 )

@@ -226,8 +226,8 @@ func TestDialPeer(t *testing.T) {
 		}{
 			{"agent on raft", ct, Raft, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"raft to an agent", ct, Raft, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
-			{"reverse to an agent", ct, Duplex, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
-			{"reverse of a quorum host", ct, Duplex, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
+			{"duplex to an agent", ct, Duplex, fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},
+			{"duplex of a quorum host", ct, Duplex, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"api between hosts", ct, API, fleet.RoleQuorum, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"join between hosts", ct, Join, fleet.RoleNone, "10.0.0.1:7790", fleet.RoleQuorum, server.node, fleet.Invalid},
 			{"unknown protocol", ct, "x", fleet.RoleAgent, "10.0.0.1:7790", fleet.RoleAgent, server.node, fleet.Invalid},

@@ -153,17 +153,3 @@ func TestNightCorrectedScript(t *testing.T) {
 	n.db[0].Sh("test -e /srv/serving").OK()
 	n.typed(0, "fleet patch install host3 --yes"+hooks)
 }
-
-func TestNightReleasedMember(t *testing.T) {
-	t.Parallel()
-	n := newNight(t, 4, 1)
-	(&disaster{n.patches}).downgrade(2)
-	n.publish("db", "1.1")
-	n.desk.WriteFile("/root/picky", "test -e /srv/repaired && touch /srv/serving\n")
-	n.typed(2, "fleet patch install host2 --before /root/drain --after /root/picky --watch 1s --yes")
-	n.typed(0, "fleet patch install host3 --yes --detach"+hooks)
-	n.until(n.desk, "fleet patch report", "waiting for host2: still drained")
-	n.db[0].Sh("touch /srv/repaired").OK()
-	n.desk.Sh("fleet patch scan host2")
-	n.until(n.desk, "fleet patch report", "1 succeeded")
-}

@@ -5,13 +5,11 @@ package lab_test
 import (
 	_ "embed"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/scripts/lab"
-	"fleet/scripts/upgrade"
 )
 
 //go:embed testdata/signedrepo.sh
@@ -127,23 +125,6 @@ func TestTwentyHostsViaPeer(t *testing.T) {
 
 	p.mirror.Stop()
 	p.fleet(2, "patch scan host2 --via host1").Has("unknown: .*via host1")
-}
-
-// A released agent must not ignore --like and install the baseline's newer version.
-func TestLikeOnReleasedHost(t *testing.T) {
-	binary := upgrade.Binary(t, "0.2.0")
-	content, err := os.ReadFile(binary)
-	check(t, err)
-	p := newPeerPackages(t, 2)
-	p.stage("3")
-	old := p.hosts[1]
-	old.Kill()
-	old.WriteFile("/root/fleet", string(content))
-	old.Sh("install /root/fleet /usr/local/bin/fleet").OK()
-	old.StartAgent()
-	old.WaitReady()
-	p.install(2, "host2 --like host1").Has("fleet:patchV2")
-	p.fleet(2, "patch scan host1 --via host2").Has("unknown: .*via host2")
 }
 
 // The agents are systemd services here, and the installation continues after a reboot.

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +14,6 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/scripts/lab"
-	"fleet/scripts/upgrade"
 )
 
 const (
@@ -23,19 +21,12 @@ const (
 	windowLimit = 10 * time.Minute // timeout of each wait; the machine may be busy
 )
 
-// TestWindows patches with real apt while no client runs. Hosts 1 to 3 are voters, host5
-// runs release 0.2.0, and host9 is outside the patch group.
+// TestWindows patches with real apt while no client runs. Hosts 1 to 3 are voters, and host9
+// is outside the patch group.
 func TestWindows(t *testing.T) {
 	t.Parallel()
 	lab.Require(t)
-	old := upgrade.Binary(t, "0.2.0")
-	binary, err := os.ReadFile(old)
-	check(t, err)
-
 	p := newPatches(t, 9, 3, "lab-daemon", "lab-library", "lab-plain")
-	p.hosts[4].WriteFile("/usr/bin/fleet.old", string(binary))
-	p.hosts[4].Sh("chmod 755 /usr/bin/fleet.old && mv /usr/bin/fleet.old /usr/bin/fleet && systemctl restart fleet").OK()
-	p.lab.Wait("host5 to run release 0.2.0", windowLimit, func() bool { return versions(p.desk)["host5"] == "143d6b2d" })
 
 	p.sundayNight()
 	p.failingCanary()
@@ -170,22 +161,21 @@ func (p *patches) slowScripts() {
 	}
 
 	var all sync.WaitGroup
-	for _, h := range []*lab.Host{p.hosts[4], p.hosts[6]} { // release 0.2.0 and this one
-		all.Go(func() { // patching and its reboot survive the cutoff, the window's end, "window stop" and "window rm"
-			name, boot := "on-"+h.Name(), h.ReadFile(bootID)
-			window(name, h.Name(), "if-needed")
-			reached(h)
-			id := p.execution(name).ExecutionId
-			outlast(time.Minute)
-			p.desk.Fleet("window", "stop", name).OK()
-			p.desk.Fleet("window", "rm", name).OK()
-			outlast(5 * time.Second)
-			if e := finish(h, id, fleet.ExecutionCancelled); e.Hosts.Succeeded != 1 || h.ReadFile(bootID) == boot {
-				p.t.Errorf("%s must reboot and succeed: %+v", h.Name(), e)
-			}
-			h.Sh("test -e /root/finished").OK()
-		})
-	}
+	all.Go(func() { // patching and its reboot survive the cutoff, the window's end, "window stop" and "window rm"
+		h := p.hosts[6]
+		name, boot := "on-"+h.Name(), h.ReadFile(bootID)
+		window(name, h.Name(), "if-needed")
+		reached(h)
+		id := p.execution(name).ExecutionId
+		outlast(time.Minute)
+		p.desk.Fleet("window", "stop", name).OK()
+		p.desk.Fleet("window", "rm", name).OK()
+		outlast(5 * time.Second)
+		if e := finish(h, id, fleet.ExecutionCancelled); e.Hosts.Succeeded != 1 || h.ReadFile(bootID) == boot {
+			p.t.Errorf("%s must reboot and succeed: %+v", h.Name(), e)
+		}
+		h.Sh("test -e /root/finished").OK()
+	})
 	all.Go(func() { // a power cut after the cutoff; the second host never starts
 		hosts := p.hosts[7:]
 		window("crash", "host[8-9]", "never")
@@ -219,8 +209,7 @@ func (p *patches) slowScripts() {
 	all.Wait()
 }
 
-// deadMirror scans hosts that cannot refresh their package lists. Release 0.2.0
-// reports success anyway, so the leader must read its output.
+// deadMirror scans hosts that cannot refresh their package lists.
 func (p *patches) deadMirror() {
 	p.desk.Run("systemctl", "stop", "lab-mirror").OK()
 	p.desk.Fleet("window", "put", "scan", "--node", "host[4-5]", "--duration", "1h", "--scan").OK()

@@ -36,7 +36,7 @@ func (m *Member) AdmitAgent(p transport.Proto, peer identity.Peer, trust *identi
 
 	row := store.Node(peer.Node)
 	if row == nil {
-		// A new node may connect to a follower before the follower has applied its enrollment. Reverse
+		// A new node may connect to a follower before the follower has applied its enrollment. Duplex
 		// connections are accepted only from nodes that are already in the registry.
 		if p == transport.Duplex || m.Raft.Ready() {
 			return m.NotEnrolledError(peer.Node)

@@ -122,7 +122,6 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	showSkipped(env, u.Skipped)
 	result := upgradeResult{Upgrade: u, Report: upgradecheck.Run(c.Context, api, binaries.FeatureLevel)}
 	showStandingWork(env, result.Report)
-	env.WarningLines(personalJobWarnings(c.Context, api, u.Plan))
 
 	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return reportUpgrade(env, c, result, binaries.Name(), nil)
@@ -301,18 +300,17 @@ func tallyUpgrade(u *rollout.Upgrade) upgradeTally {
 	return t
 }
 
-// summary returns the counts as one line. env.Wording gives scripts the first text, which is that of
-// earlier releases, and a terminal the second.
-func (t upgradeTally) summary(env *cmdenv.Env, version string) string {
+// summary returns the counts as one line.
+func (t upgradeTally) summary(version string) string {
 	verb := "run"
 	if t.upgraded == 1 {
-		verb = env.Wording("run", "runs")
+		verb = "runs"
 	}
 
 	text := display.Count(t.upgraded, "host") + " " + verb + " " + version
-	text += remoterun.CountIfAny(t.failed, env.Wording("do not", "failed"))
-	text += remoterun.CountIfAny(t.notStarted, env.Wording("were not begun", "not started"))
-	text += remoterun.CountIfAny(t.offline, env.Wording("are away", "offline"))
+	text += remoterun.CountIfAny(t.failed, "failed")
+	text += remoterun.CountIfAny(t.notStarted, "not started")
+	text += remoterun.CountIfAny(t.offline, "offline")
 	text += remoterun.CountIfAny(t.skipped, "skipped")
 	return text
 }
@@ -328,7 +326,7 @@ func reportUpgrade(env *cmdenv.Env, c *cli.Context, result upgradeResult, versio
 			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(tally.notStarted, "host"))
 			return
 		}
-		fmt.Fprintln(w, tally.summary(env, version))
+		fmt.Fprintln(w, tally.summary(version))
 	}})
 
 	var stopped *rollout.Stopped

@@ -11,7 +11,6 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/snapshot"
 )
@@ -67,12 +66,6 @@ func signerPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		// This only checks that the voters support signers, so an unreadable one does not matter.
-		listing, _ := operator.WithOmissions(c.Context)
-		if _, err := definitions.AllReadable(listing, api, fleet.BundleSignerType); err != nil {
-			return err
-		}
-
 		item := definitions.NewVersion(c.Args().First(), snapshot.Encode(&snapshot.Signer{Key: key}), nil)
 		done, err := definitions.Put(c.Context, api, fleet.BundleSignerType, []client.Change{item}, nil)
 		if err != nil {

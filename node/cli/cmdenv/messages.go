@@ -38,9 +38,6 @@ func (e *Env) Notes(all []string) {
 	}
 }
 
-// Wording returns plain.
-func (e *Env) Wording(_, plain string) string { return plain }
-
 // Tilde abbreviates the home directory in path as "~".
 func (e *Env) Tilde(path string) string {
 	if rest, ok := strings.CutPrefix(path, e.Home+string(filepath.Separator)); ok && e.Home != "" {

@@ -148,7 +148,7 @@ func printStates(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.C
 		d.Keep(hosts)
 	}
 
-	table := func(w io.Writer) { writeStates(env, w, d) }
+	table := func(w io.Writer) { writeStates(w, d) }
 	if err := env.Print(c, cmdenv.Result{Value: d, Names: []string{string(id)}, Table: table}); err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func hostsHave(hosts int) string {
 }
 
 // writeStates writes a command's results, grouping hosts by status and reason.
-func writeStates(env *cmdenv.Env, w io.Writer, d *run.Detail) {
+func writeStates(w io.Writer, d *run.Detail) {
 	type outcome struct{ state, why string }
 	hosts := map[outcome][]string{}
 	for _, result := range d.CommandInvocations {

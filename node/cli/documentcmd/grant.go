@@ -96,7 +96,7 @@ func grantRm(env *cmdenv.Env, c *cli.Context) error {
 }
 
 func grantLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	all, access, err := params.Grants(c.Context, api, env.Now())
+	all, access, err := params.Grants(c.Context, api)
 	if err != nil {
 		return err
 	}

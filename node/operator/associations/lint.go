@@ -17,7 +17,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/document"
@@ -57,7 +56,7 @@ func NewLinter(ctx context.Context, api *client.Client, store commandbuild.Store
 			return targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
 		}),
 		grants: sync.OnceValues(func() ([]params.Access, error) {
-			_, grants, err := params.Grants(ctx, api, time.Now())
+			_, grants, err := params.Grants(ctx, api)
 			return grants, err
 		}),
 		store: cachingStore(store),

@@ -76,13 +76,7 @@ func (p *Plan) planType(ctx context.Context, api *client.Client, t definition.Ty
 	// unreadable. A parameter's content is only a value, so it is fetched only on request.
 	needsContents := contents || t.Name != definition.Parameter
 	have, err := loadStored(ctx, api, t.Name, needsContents && managed)
-	switch {
-	case isUnsupportedType(t.Name, err) && !managed:
-		return nil // neither the folder nor the fleet has any
-	case isUnsupportedType(t.Name, err):
-		return fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
-			WithHint("upgrade them: fleet upgrade --help")
-	case err != nil:
+	if err != nil {
 		return err
 	}
 

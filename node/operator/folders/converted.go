@@ -29,12 +29,6 @@ func isConverted(typ string) bool { return forms[typ].export != nil }
 // isOwned reports whether definitions of a type run with the permissions of an owner.
 func isOwned(typ string) bool { return definition.Of(typ).Owned }
 
-// isUnsupportedType reports whether listing a type failed because the voters are too old for it.
-func isUnsupportedType(typ string, err error) bool {
-	needsFeatureLevel := definition.Of(typ).Level > 0
-	return needsFeatureLevel && fleet.KindOf(err) == fleet.NotFound
-}
-
 // check returns the reason why an item cannot be applied, if it is known without the fleet.
 func check(item *folder.Item) error {
 	if item.Type == folder.NoGrants {

@@ -138,7 +138,7 @@ func typeSamples() map[string]typeSample {
 		fleet.GrantType: {
 			content: string((&fleet.ReadGrant{Readers: []fleet.Reader{{}}}).Encode()),
 			list: func(ctx context.Context, api *client.Client) (any, error) {
-				_, all, err := params.Grants(ctx, api, time.Now())
+				_, all, err := params.Grants(ctx, api)
 				return all, err
 			},
 		},

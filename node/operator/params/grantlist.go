@@ -8,7 +8,6 @@ package params
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -26,7 +25,7 @@ type Access struct {
 }
 
 // Grants returns all grants and their current effect.
-func Grants(ctx context.Context, api *client.Client, _ time.Time) (*fleet.DescribeDefinitionsResult, []Access, error) {
+func Grants(ctx context.Context, api *client.Client) (*fleet.DescribeDefinitionsResult, []Access, error) {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: fleet.GrantType, Contents: true})
 	if err != nil {
 		return nil, nil, err

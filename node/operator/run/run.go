@@ -140,6 +140,11 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 		return nil, err
 	}
 	c.request.Parameters = document.MarkPackageCheck(d, c.request.Parameters)
+
+	// Voters of release 0.6.0 still send commands to old hosts, which would make these changes for real.
+	if document.AsksForCheck(c.request.Parameters) && len(document.Inspect(d, c.request.Parameters).Implied) > 0 {
+		fleet.RequireCapability(c.request.Parameters, fleet.CanCheck)
+	}
 	return document.Warnings(d, c.request.Parameters), nil
 }
 

@@ -1,11 +1,11 @@
 package rpc
 
 // This file is the calling side of RPC. A call is one HTTP/2 request, whose body and response are
-// frames: encoded messages with a length prefix. A connection is one of three kinds:
+// frames: encoded messages with a length prefix. A connection is one of two kinds:
 //
 //   - dialed: this client opened it, and keeps it in a pool (client_pool.go).
-//   - reverse: a host opened it, so that this client can call the host without dialing (reverse.go).
-//   - duplex: a host opened it to a voter, and it carries calls in both directions (duplex.go).
+//   - reverse: a host opened it to this voter, which can then call the host without dialing
+//     (reverse.go). It also carries the host's calls (duplex.go).
 
 import (
 	"bytes"

@@ -2,8 +2,8 @@ package rpc
 
 // A duplex connection (transport.Duplex) carries calls in both directions, so that a voter needs
 // one connection for each host. Its messages are called segments. The host's calls have segments of
-// their own (duplex_host.go and duplex_voter.go). The voter's calls are HTTP/2, as on a reverse
-// connection, and other segments carry those bytes (duplex_session.go).
+// their own (duplex_host.go and duplex_voter.go). The voter's calls are HTTP/2,
+// and other segments carry those bytes (duplex_session.go).
 //
 // An idle connection has one goroutine, and no buffers besides those of TLS. A general multiplexer
 // would cost a voter several of both for each host.

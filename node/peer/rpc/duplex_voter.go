@@ -10,12 +10,15 @@ package rpc
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"fleet/node/fleet"
 	"fleet/node/identity"
 )
 
@@ -23,15 +26,34 @@ import (
 // leaves room for cancelled calls that have not returned yet.
 const maxDuplexCalls = 2 * maxConcurrentStreams
 
-// ServeDuplex accepts the connections that hosts open until ctx is done, and then closes l. A host's
-// newest connection replaces its older one. It serves the hosts' calls with s, and returns after those
-// have finished.
+// ServeDuplex accepts the connections that hosts open, and serves the hosts' calls on them with s. A
+// host's newest connection replaces its older one, and Close closes them all.
+//
+// When ctx is done, it closes l, and returns after the calls have finished.
 func (c *Client) ServeDuplex(ctx context.Context, l net.Listener, s *Server) error {
 	work := &service{Server: s, ended: make(chan struct{})}
 	defer work.wait()
-	return serveOpened(ctx, l, s.peer, func(conn net.Conn, host identity.Peer) bool {
-		return c.adoptDuplex(ctx, work, conn, host)
-	})
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept
+	defer stop()
+
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return nil
+			}
+			return fmt.Errorf("accept duplex connections: %w", err)
+		}
+
+		host, identified := s.peer(conn)
+		if !identified || host.Role != fleet.RoleAgent {
+			_ = conn.Close() // nothing was sent on it
+			continue
+		}
+		if adopted := c.adoptDuplex(ctx, work, conn, host); !adopted {
+			_ = conn.Close() // nothing was sent on it
+		}
+	}
 }
 
 // adoptDuplex starts to serve a duplex connection, and makes it the route to its host. It returns

@@ -3,7 +3,6 @@ package rpc
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"net/http"
@@ -11,49 +10,24 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/identity"
 )
 
 // This file manages reverse connections, which let a quorum member (a Raft voter) call a host
-// without dialing it. The host opens the connection (transport.Duplex), but the member is the
-// HTTP/2 client in it. routes.go chooses between such a connection, a dial and a relay.
+// without dialing it. The host opens the connection (see duplex.go), but the member is the
+// HTTP/2 client on it. routes.go chooses between such a connection, a dial and a relay.
 //
 // As in Nomad, a connection that the host opened is preferred to dialing. Calls do not wait
 // for a handshake or for a firewall that silently drops packets, and a leader of thousands of
 // hosts needs no second connection to each. The drawback is that the connection may be half
 // open. So a call that gets no response within half of its timeout tries another route and
 // marks the connection as suspect, after which other routes are tried first. Pings close a
-// dead connection within 30 seconds. Duplicate calls are harmless; see the package comment.
-
-// serveOpened passes the connections that hosts open to adopt, and closes those that it declines.
-func serveOpened(ctx context.Context, l net.Listener, peer func(net.Conn) (identity.Peer, bool), adopt func(net.Conn, identity.Peer) bool) error {
-	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // unblocks Accept
-	defer stop()
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
-				return nil
-			}
-			return fmt.Errorf("accept reverse connections: %w", err)
-		}
-
-		host, identified := peer(conn)
-		if !identified || host.Role != fleet.RoleAgent {
-			_ = conn.Close() // nothing was sent on it
-			continue
-		}
-		if adopted := adopt(conn, host); !adopted {
-			_ = conn.Close() // nothing was sent on it
-		}
-	}
-}
+// dead connection. Duplicate calls are harmless; see the package comment.
 
 // afterRunningCalls makes retireLocked close a connection only once its calls have finished.
 const afterRunningCalls = false
 
 // startHTTP starts an HTTP/2 client on an open connection. transport is Client.back, which does not
-// dial, but takes the connection from the context.
+// dial. It takes the connection from the context.
 func startHTTP(ctx context.Context, transport *http.Transport, conn net.Conn) (*http.ClientConn, error) {
 	const unusedAddress = "peer:1"
 	ctx = context.WithValue(ctx, connKey{}, conn)
@@ -116,7 +90,7 @@ func (pc *peerConn) isSuspect() bool {
 	return pc.unanswered && pc.segmentsReceived() == pc.receivedBefore
 }
 
-// segmentsReceived returns 0 unless pc is a duplex connection.
+// segmentsReceived returns 0 for a dialed connection.
 func (pc *peerConn) segmentsReceived() uint64 {
 	if pc.duplex == nil {
 		return 0

@@ -17,7 +17,7 @@ import (
 // Preset is a named pattern.
 type Preset struct{ Name, Pattern string }
 
-// Presets that require entry.Level6.
+// Presets for patching.
 const (
 	WindowUpcoming = "window-upcoming"
 	PatchReport    = "patch-report"
