@@ -126,7 +126,7 @@ func TestOrderOfRunbookSteps(t *testing.T) {
 			w.runbook("ada", shell("may", "a", "true", "onFailure: Continue"), shell("must", "b", "true"))
 			w.report(fleet.Failed, "a")
 			w.succeed()
-			w.want("Success: may[a] Failed, must[b] Success")
+			w.want("Incomplete: may[a] Failed, must[b] Success", "step may: a failed")
 		},
 		"a timeout cancels the command": func(w *world) {
 			w.runbook("ada", shell("slow", "a", "true", "timeoutSeconds: 30"))
