@@ -23,11 +23,6 @@ import (
 // as code. parameters are those of the bound command. The result does not depend on the data
 // values, except that they must not form a reference to a secret.
 func CheckData(d *Document, parameters map[string][]string, data []string) error {
-	return CheckDataWith(d, parameters, data, TrackDirect)
-}
-
-// CheckDataWith is like CheckData, but lets the caller choose how far values are followed.
-func CheckDataWith(d *Document, parameters map[string][]string, data []string, tracking Tracking) error {
 	data = slices.DeleteFunc(slices.Clone(data), func(name string) bool {
 		// A parameter with a fixed set of values is safe. allowedValues does not restrict maps.
 		p := d.Parameters[name]
@@ -55,7 +50,6 @@ func CheckDataWith(d *Document, parameters map[string][]string, data []string, t
 	c := dataCheck{
 		resolver: resolver{doc: d, values: values, given: parameters, find: find, env: map[string]string{}},
 		data:     data,
-		tracking: tracking,
 	}
 	for i := range d.Steps {
 		s := &d.Steps[i]
@@ -72,8 +66,7 @@ var errFormsSecret = errors.New("a value from a host, an event or stored data ca
 
 type dataCheck struct {
 	resolver
-	data     []string // names of the untrusted parameters
-	tracking Tracking
+	data []string // names of the untrusted parameters
 }
 
 // firstUntrustedParameter returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
@@ -194,7 +187,7 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	// Placeholders must differ from all text in the script and in the values that are pasted into it.
 	inUse := []any{asText(v), asText(c.values)}
 	placeholders := newMarks(inUse)
-	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true, tracking: c.tracking}
+	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true, tracking: TrackIndirect}
 
 	lines, _ := Strings(v)
 	marked := make([]any, len(lines))

@@ -13,7 +13,7 @@ func checkDataOf(t *testing.T, declaration, action, inputs, value string) error 
 	t.Helper()
 	d := parse(t, fmt.Sprintf(`{"schemaVersion": "2.2", "parameters": {"P": %s, "Own": {"type": "String", "default": "{"}},
 		"mainSteps": [{"name": "s", "action": %q, "inputs": %s}]}`, declaration, action, inputs))
-	return CheckDataWith(d, map[string][]string{"P": {value}}, []string{"P"}, TrackIndirect)
+	return CheckData(d, map[string][]string{"P": {value}}, []string{"P"})
 }
 
 func wantRefusal(t *testing.T, what string, err error, want string) {

@@ -49,7 +49,7 @@ func (r *runbookRun) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Co
 	if err != nil {
 		return c, b, err // the subject of an approval shows c even if it cannot be bound
 	}
-	return c, b, document.CheckDataWith(b.document, b.req.Parameters, c.Data, document.TrackIndirect)
+	return c, b, document.CheckData(b.document, b.req.Parameters, c.Data)
 }
 
 // sendStep builds the command of step i, and attaches it to the record.
