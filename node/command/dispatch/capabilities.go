@@ -58,6 +58,10 @@ func neededCapabilities(c *fleet.Command) []fleet.Capability {
 	return fleet.NeededCapabilities(parameters)
 }
 
+// reasonMayHaveArrived is for a host that was sent the command before the leader knew its release. Unlike one
+// that lacks a capability, it does not refuse the command itself.
+const reasonMayHaveArrived = "; an earlier attempt may have reached it"
+
 // refuseOutdated ends the command on those of the ready targets that are too old for it, and returns the others.
 func (l *deliveryLoop) refuseOutdated(ctx context.Context, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
 	if l.needs == nil {
@@ -65,12 +69,17 @@ func (l *deliveryLoop) refuseOutdated(ctx context.Context, c *fleet.Command, rea
 	}
 
 	for _, index := range ready {
+		h := l.host(index)
 		reason := l.d.whyOutdated(c.Targets[index], c, *l.needs, now)
-		if reason == "" || l.host(index).accepted || l.d.recordOutdated(ctx, c, index, reason) != nil {
+		if reason == fleet.ReasonHostTooOld && (h.attempted || l.d.inherited(c)) {
+			reason += reasonMayHaveArrived
+		}
+
+		if reason == "" || h.accepted || l.d.recordOutdated(ctx, c, index, reason) != nil {
 			others = append(others, index)
 			continue
 		}
-		l.host(index).next = now.Add(redeliver) // in case the result is not committed
+		h.next = now.Add(redeliver) // in case the result is not committed
 	}
 	return others
 }

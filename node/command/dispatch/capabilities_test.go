@@ -56,3 +56,16 @@ func TestOutdatedHostIsNotSentTheCommand(t *testing.T) {
 		})
 	}
 }
+
+// The earlier leader may have delivered the command, and failed before it recorded that.
+func TestOldHostMayHaveAnInheritedCommand(t *testing.T) {
+	simulate(t, "", 1, func(_ *testing.T, w *world) {
+		c := w.sendWith(1, func(*entry.SendCommandV1) {})
+		time.Sleep(time.Second)
+
+		cfg := w.config()
+		cfg.Agent = func(fleet.NodeID) (Agent, bool) { return Agent{}, true }
+
+		w.wantEndings(New(cfg), c, endings{fleet.ReasonHostTooOld + reasonMayHaveArrived: 1})
+	})
+}

@@ -232,13 +232,15 @@ func (l *deliveryLoop) expiryTime(c *fleet.Command, giveUp int64) time.Time {
 	at := time.Unix(0, giveUp).Add(Skew + 1) // Apply requires the deadline to have passed
 
 	// Hosts could not report while there was no leader, so a new leader gives them time to retry.
-	inherited := c.Created < l.d.since.UnixNano()
 	afterTakeover := l.d.since.Add(takeover)
-	if inherited && at.Before(afterTakeover) {
+	if l.d.inherited(c) && at.Before(afterTakeover) {
 		return afterTakeover
 	}
 	return at
 }
+
+// inherited reports whether a command was created under an earlier leader.
+func (d *Dispatcher) inherited(c *fleet.Command) bool { return c.Created < d.since.UnixNano() }
 
 // cancelAndRelease sends cancellations and releases through the relay tree, and directly to the
 // targets that the tree does not cover.
