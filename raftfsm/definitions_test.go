@@ -341,7 +341,7 @@ func TestForgedDefinitionSnapshots(t *testing.T) {
 	wantErrorText(t, restoreInto(late.fsm, forged), "never applied it")
 }
 
-// The removal of a label is a change that a snapshot cannot undo, and that older clients do not see.
+// The removal of a label is a change that a snapshot cannot undo.
 func TestUnpinnedDefinitions(t *testing.T) {
 	t.Parallel()
 	w, unpin := fullWorld(t), item("hello", 2, "")

@@ -21,7 +21,7 @@ const (
 	auditOriginsLevel   = entry.Level6 // lines name the person and the claimed address
 	auditSinksLevel     = entry.Level6 // lines describe Teams, syslog framing and client certificates
 	auditDataSyncLevel  = entry.Level7 // lines describe the export of inventory to S3
-	auditIssuerLevel    = entry.Level7 // lines name the issuer of a login
+	auditIssuerLevel    = entry.Level7 // lines name the issuer of a lease that has a person's name
 	auditApprovalsLevel = entry.Level7 // lines describe requests for approval, and what they allowed
 )
 

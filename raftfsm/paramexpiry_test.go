@@ -66,7 +66,7 @@ func (w *world) expireSignedBy(keys ...identity.PrivateKey) *entry.ExpireParamet
 	return &entry.ExpireParameter{Stamp: w.now, Name: temporaryName, Removal: removal}
 }
 
-// A parameter is deleted once, when its policy is due, and followers and older clients accept the result.
+// A parameter is deleted once, when its policy is due, and followers accept the result.
 func TestExpireParameter(t *testing.T) {
 	for level, expire := range map[uint32]func(*world) *entry.ExpireParameter{
 		entry.Level7: (*world).expireUnsigned,

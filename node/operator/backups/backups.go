@@ -88,10 +88,6 @@ type Info struct {
 	FilesProblem     string   `json:"FilesProblem,omitempty"` // only from Create: why requested files are missing
 
 	ResultsProblem string `json:"ResultsProblem,omitempty"` // which commands lack their per-host results
-
-	// NeedsNewerRelease is set if the fleet runs a newer release than this client. The file
-	// is complete, but KnownKey and the counts cover only what this release can read.
-	NeedsNewerRelease bool `json:"NeedsNewerRelease,omitempty"`
 }
 
 // Describe returns the Info of b, which is stored at path.
@@ -104,30 +100,27 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	s := b.State()
 	trust := s.Trust()
 	info := &Info{
-		File:              path,
-		Size:              stat.Size(),
-		FleetId:           s.Fleet().ID,
-		FleetName:         s.Fleet().Name,
-		Operator:          b.Signature.Operator,
-		KnownKey:          b.SignerKnown(),
-		Made:              fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()),
-		LastChange:        fleet.InstantOf(s.LastStamp()),
-		LogIndex:          b.FSM.Applied(),
-		Trust:             trust.Version,
-		Epoch:             trust.Epoch,
-		Hosts:             len(s.Nodes()),
-		Operators:         len(s.Operators()),
-		Targets:           len(s.SavedTargets()),
-		Commands:          len(s.AllCommands()),
-		Leases:            len(s.Leases()),
-		AuditTrail:        b.HasAudit,
-		NeedsNewerRelease: b.FSM.IsEnvelope(),
+		File:           path,
+		Size:           stat.Size(),
+		FleetId:        s.Fleet().ID,
+		FleetName:      s.Fleet().Name,
+		Operator:       b.Signature.Operator,
+		KnownKey:       b.SignerKnown(),
+		Made:           fleet.InstantOf(time.Unix(b.Signature.Made, 0).UnixNano()),
+		LastChange:     fleet.InstantOf(s.LastStamp()),
+		LogIndex:       b.FSM.Applied(),
+		Trust:          trust.Version,
+		Epoch:          trust.Epoch,
+		Hosts:          len(s.Nodes()),
+		Operators:      len(s.Operators()),
+		Targets:        len(s.SavedTargets()),
+		Commands:       len(s.AllCommands()),
+		Leases:         len(s.Leases()),
+		AuditTrail:     b.HasAudit,
+		ResultsProblem: b.ResultsProblem(),
 	}
 	info.countDefinitions(s)
 	info.listFiles(b)
-	if !info.NeedsNewerRelease { // otherwise b has only a part of the state
-		info.ResultsProblem = b.ResultsProblem()
-	}
 
 	host, err := enrollment.BackupHost(b.Parts)
 	if err != nil {
