@@ -2,7 +2,7 @@
 
 package upgrade
 
-// The builds of this tree.
+// The binaries of releases, and the builds of this tree.
 
 import (
 	"bytes"
@@ -18,6 +18,20 @@ const treeRoot = "../.."
 func TestMain(m *testing.M) {
 	defer RemoveBinaries()
 	m.Run()
+}
+
+// releaseBinary returns the binary of a release. If FLEET_RELEASES names a directory, it is
+// RELEASE/fleet in there. Otherwise it is built.
+func releaseBinary(t *testing.T, release string) string {
+	t.Helper()
+	dir := os.Getenv("FLEET_RELEASES")
+	if dir == "" {
+		return Binary(t, release)
+	}
+
+	binary, err := filepath.Abs(filepath.Join(dir, release, "fleet"))
+	check(t, err)
+	return binary
 }
 
 // thisBinary builds this tree unchanged.
@@ -42,17 +56,6 @@ func snapshottingBinary(t *testing.T) string {
 			"trailingLogs      = 8192": "trailingLogs      = maxAppendEntries + 1",
 		})
 		compile(t, treeRoot, "this", binary, "-overlay", overlay)
-	})
-}
-
-// nextLevelBinary builds this tree as a future release, which supports one more feature level.
-func nextLevelBinary(t *testing.T) string {
-	t.Helper()
-	return buildOnce(t, "next", func(binary string) {
-		overlay := writeOverlay(t, "raftfsm/entry/features.go", map[string]string{
-			"MaxLevel  uint32 = ": "MaxLevel  uint32 = 1 + ",
-		})
-		compile(t, treeRoot, "next", binary, "-overlay", overlay)
 	})
 }
 

@@ -2,7 +2,7 @@
 
 package upgrade
 
-// Data that must survive an upgrade or a restore.
+// Reads of the data that must survive an upgrade or a restore.
 
 import (
 	"fmt"
@@ -12,8 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"fleet/node/lib/testcheck"
 )
 
 // oldOperators are created by the previous version, with these permissions.
@@ -22,49 +20,6 @@ var oldOperators = map[string]string{
 	"runner": "SendCommand,AddTagsToResource",
 	"guest":  "StartSession:nobody",
 	"keeper": "GetSecrets,DefineParameter,StartSession",
-}
-
-// populateLevel3 stores what release 0.1.0 supports, with the previous version.
-func (w *world) populateLevel3() {
-	w.recipient = strings.TrimSpace(string(w.mustFleet("this", "backup", "keygen", w.path("backup.key"))))
-	check(w.t, os.Mkdir(w.path("backups"), 0o700))
-	for _, line := range []string{
-		"operator add runner --may " + oldOperators["runner"] + " --new " + w.path("runner"),
-		"node label h3 role=web",
-		"node label h4 role=web",
-		"backup schedule put nightly --directory " + w.path("backups") + " --recipient " + w.recipient,
-		"run h4 -- true",
-	} {
-		w.mustFleet("previous", strings.Fields(line)...)
-	}
-}
-
-// populate adds what release 0.2.0 introduced.
-func (w *world) populate() {
-	w.populateLevel3()
-	check(w.t, os.WriteFile(w.path("old.yaml"), []byte(`schemaVersion: "2.2"
-mainSteps: [{name: old, action: "aws:runShellScript", inputs: {runCommand: ["echo old"]}}]
-`), 0o600))
-	check(w.t, os.WriteFile(w.path("secret"), []byte("test value"), 0o600))
-	for name, may := range oldOperators {
-		if name == "runner" {
-			continue
-		}
-		cli := "previous"
-		if strings.Contains(may, ":") { // the previous release's voters accept StartSession:USER, but its CLI does not
-			cli = "this"
-		}
-		w.mustFleet(cli, "operator", "add", name, "--new", w.path(name), "--may", may)
-	}
-	for _, args := range [][]string{
-		{"document", "put", w.path("old.yaml")},
-		{"param", "put", "/web/password", "--secret", "--file", w.path("secret")},
-		{"param", "grant", "put", "/web/", "--label", "role=web"},
-		{"run", "h4", "--document", "old"},
-	} {
-		w.mustFleet("previous", args...)
-	}
-	w.oldCommand = strings.Fields(string(w.mustFleet("previous", "command", "ls", "-o", "name")))[0]
 }
 
 // data returns what the previous CLI prints about the data from populate.
@@ -114,32 +69,6 @@ func (w *world) same(what string, before, after map[string]string) {
 		if before[key] != after[key] {
 			w.t.Errorf("%s: %s: got %q, want %q", what, key, after[key], before[key])
 		}
-	}
-}
-
-// populateLevel5 adds what release 0.3.0 introduced, and runs it.
-func (w *world) populateLevel5() {
-	check(w.t, os.WriteFile(w.path("nap.yaml"), []byte(`schemaVersion: "0.3"
-mainSteps: [{name: nap, action: "aws:sleep", inputs: {Duration: PT1S}}]
-`), 0o600))
-	for _, line := range []string{
-		"role put deploy --may SendCommand --label role=web",
-		"operator add deployer --role deploy --new " + w.path("deployer"),
-		"operator add robot --role admin --service",
-		"lease create ci --role deploy --until 2h --new " + w.path("ci"),
-		"run h4 --credential " + w.path("ci") + " -- true",
-		"target put web --label role=web",
-		"window put nightly --schedule at(2091-03-01T02:00:00) --duration 1h --node h4 -- true",
-		"window run nightly",
-		"freeze put holidays --from 2090-12-20 --until 2091-01-05",
-		"state put kept --node h4 --schedule once -- echo kept",
-		"runbook put " + w.path("nap.yaml"),
-		"runbook run nap",
-		"notify put ops --on failure --webhook http://" + testcheck.FreeAddress(w.t),
-		"session recording put databases --label role=db --auditor " + w.recipient,
-		"exec h1 -- true",
-	} {
-		w.mustFleet("previous", strings.Fields(line)...)
 	}
 }
 

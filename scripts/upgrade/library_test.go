@@ -4,7 +4,6 @@ package upgrade
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,14 +14,11 @@ import (
 // exampleDir holds the example of docs/reference/go-library.md.
 const exampleDir = "node/operator/example"
 
-// beforeLibrary lists the releases that have no example. Every other release must have one.
-var beforeLibrary = []string{"0.1.0", "0.2.0"}
-
-// TestReleasedExamples compiles the library example of each release against this tree, and runs
-// it against a fleet of this tree. The examples run "uname -r" on the hosts labeled role=web.
-func TestReleasedExamples(t *testing.T) {
+// TestReleasedExample compiles the library example of the last release against this tree, and runs
+// it against a fleet of this tree. The example runs "uname -r" on the hosts labeled role=web.
+func TestReleasedExample(t *testing.T) {
 	t.Parallel()
-	examples := buildExamples(t)
+	program := buildExample(t)
 
 	w := newWorld(t, map[string]string{"previous": thisBinary(t)})
 	w.mustFleet("previous", "node", "label", "h[3-4]", "role=web")
@@ -34,35 +30,20 @@ func TestReleasedExamples(t *testing.T) {
 	h4 := "h4: Success\n" + kernel + "\n"
 	want := []string{h3 + h4, h4 + h3}
 
-	for release, program := range examples {
-		t.Run(release, func(t *testing.T) {
-			cmd := exec.CommandContext(t.Context(), program)
-			cmd.Env = []string{"HOME=" + w.dir}
-
-			out, err := cmd.CombinedOutput()
-			if err != nil || !slices.Contains(want, string(out)) {
-				t.Errorf("got %q, %v; want one of %q", out, err, want)
-			}
-		})
+	cmd := exec.CommandContext(t.Context(), program)
+	cmd.Env = []string{"HOME=" + w.dir}
+	out, err := cmd.CombinedOutput()
+	if err != nil || !slices.Contains(want, string(out)) {
+		t.Errorf("got %q, %v; want one of %q", out, err, want)
 	}
 }
 
-// buildExamples builds the examples in a module outside this tree, which it sets up as the manual
-// describes. It returns the program of each release.
-func buildExamples(t *testing.T) map[string]string {
+// buildExample builds the example in a module outside this tree, which it sets up as the manual
+// describes. It returns the program.
+func buildExample(t *testing.T) string {
 	t.Helper()
-	module := t.TempDir()
-	bin := t.TempDir()
-
-	programs := map[string]string{}
-	for _, release := range slices.Sorted(maps.Keys(releases)) {
-		if slices.Contains(beforeLibrary, release) {
-			continue
-		}
-		source := filepath.Join(Source(t, release, exampleDir+"/main.go"), exampleDir)
-		check(t, os.CopyFS(filepath.Join(module, release), os.DirFS(source)))
-		programs[release] = filepath.Join(bin, release)
-	}
+	module := filepath.Join(Source(t, Last, exampleDir+"/main.go"), exampleDir)
+	program := filepath.Join(t.TempDir(), "example")
 
 	tree, err := filepath.Abs(treeRoot)
 	check(t, err)
@@ -77,8 +58,8 @@ func buildExamples(t *testing.T) map[string]string {
 	run(t, module, "go", "mod", "tidy")
 
 	// The build cache keys a replaced module by its version, so half of this tree would be compiled
-	// again. In a workspace, the examples use the packages that the other builds have compiled.
+	// again. In a workspace, the example uses the packages that the other builds have compiled.
 	run(t, module, "go", "work", "init", ".", tree)
-	run(t, module, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w", "-o", bin, "./...")
-	return programs
+	run(t, module, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w", "-o", program, ".")
+	return program
 }

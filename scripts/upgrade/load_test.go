@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -113,6 +114,39 @@ func (w *world) begin(node fleet.NodeID) *load {
 		return err
 	})
 	return l
+}
+
+// equalStates waits until all voters serialize their states to the same bytes. Each read adds an
+// audit line, which changes the state, so it reads all voters at once.
+func (w *world) equalStates(l *load) {
+	l.pause.Lock()
+	defer l.pause.Unlock()
+	w.await("equal states on all voters", func() bool {
+		var clients []*client.Client
+		for _, h := range w.hosts[:3] {
+			clients = append(clients, w.connect(h))
+		}
+		var wg sync.WaitGroup
+		var states [3][]byte
+		var errs [3]error
+		for i, api := range clients {
+			wg.Go(func() {
+				var r io.ReadCloser
+				if r, errs[i] = api.State(w.t.Context()); errs[i] == nil {
+					states[i], errs[i] = io.ReadAll(r)
+					r.Close()
+				}
+			})
+		}
+		wg.Wait()
+		voters := map[fleet.NodeID]bool{}
+		for _, api := range clients {
+			voters[api.Node()] = true
+			api.Close()
+		}
+		check(w.t, errors.Join(errs[:]...))
+		return bytes.Equal(states[0], states[1]) && bytes.Equal(states[0], states[2]) && len(voters) == 3
+	})
 }
 
 // judge stops the load and checks that no acknowledged write or command was lost.

@@ -85,6 +85,30 @@ func (w *world) mustFleet(version string, args ...string) []byte {
 	return out
 }
 
+// runLines runs command lines with the previous version. Their arguments cannot contain spaces.
+func (w *world) runLines(lines ...string) {
+	w.t.Helper()
+	for _, line := range lines {
+		if _, err := w.fleet("previous", strings.Fields(line)...); err != nil {
+			w.t.Error(err)
+		}
+	}
+}
+
+func (w *world) wantError(what string, err error, text string) {
+	w.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		w.t.Errorf("%s: got %v, want an error with %q", what, err, text)
+	}
+}
+
+// connect returns a client of one voter.
+func (w *world) connect(h *host) *client.Client {
+	api, err := client.Open(w.t.Context(), w.cred, client.Options{Addresses: []string{h.addr}})
+	check(w.t, err)
+	return api
+}
+
 func (w *world) await(what string, f func() bool) {
 	w.t.Helper()
 	for deadline := time.Now().Add(patience); !f(); time.Sleep(poll) {
@@ -104,6 +128,7 @@ func (h *host) start(version string) {
 	check(h.w.t, err)
 	defer log.Close()
 	cmd := exec.Command(h.w.binaries[version], "agent", "--data-dir", h.data(), "--listen", h.addr, "--advertise", h.addr)
+	cmd.Dir = h.w.dir
 	cmd.Stdout, cmd.Stderr = log, log
 	check(h.w.t, cmd.Start())
 	ended := make(chan struct{})
@@ -197,3 +222,19 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 }
 
 func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
+
+// write creates a file in the fleet's directory, and returns its path.
+func (w *world) write(name, content string) string {
+	w.t.Helper()
+	path := w.path(name)
+	check(w.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	check(w.t, os.WriteFile(path, []byte(content), 0o600))
+	return path
+}
+
+// stopAll stops the hosts in order, so the voters do not hear from h4 while it shuts down.
+func (w *world) stopAll() {
+	for _, h := range w.hosts {
+		h.stop()
+	}
+}
