@@ -270,6 +270,7 @@ func (v *Voter) lead(ctx context.Context) error {
 	}
 
 	v.cfg.Beats.Kick()
+	wg.Go(func() { v.Checks.WatchClock(ctx) })
 	if !v.raiseToMinLevel(ctx) {
 		return nil
 	}

@@ -69,8 +69,10 @@ func (s *clockState) jumped(now time.Time) bool {
 	return age < 0 || age > clockStale || (wall-age).Abs() > clockJump
 }
 
-// watchClock periodically compares clocks while this host is the leader.
-func (c *Checker) watchClock(ctx context.Context) {
+// WatchClock periodically compares clocks while this host is the leader. Until the first comparison,
+// a leader with other voters commits nothing.
+func (c *Checker) WatchClock(ctx context.Context) {
+	c.clock.Store(nil)
 	for {
 		s := c.compareClocks(ctx)
 

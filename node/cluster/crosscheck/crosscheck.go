@@ -57,15 +57,6 @@ func New(host Host) *Checker {
 	return c
 }
 
-// Lead runs on the leader. It compares clocks and records the voters' log positions.
-func (c *Checker) Lead(ctx context.Context) {
-	c.clock.Store(nil)
-	var wg sync.WaitGroup
-	wg.Go(func() { c.watchClock(ctx) })
-	wg.Go(func() { c.recordMarks(ctx) })
-	wg.Wait()
-}
-
 // FleetWarnings reports clock skew, rolled-back stores and diverged states.
 func (c *Checker) FleetWarnings() []fleet.Warning {
 	return slices.Concat(c.clockWarnings(), c.storeWarnings(), c.stateWarnings())

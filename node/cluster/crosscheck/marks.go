@@ -14,8 +14,8 @@ import (
 // MarkEvery is how often the leader records each voter's log position in the log.
 const MarkEvery = time.Minute
 
-// recordMarks periodically proposes a Marks entry while this host is the leader.
-func (c *Checker) recordMarks(ctx context.Context) {
+// Lead periodically proposes a Marks entry while this host is the leader.
+func (c *Checker) Lead(ctx context.Context) {
 	for sleep.For(ctx, MarkEvery) {
 		if err := c.proposeMarks(ctx); err != nil && ctx.Err() == nil {
 			c.host.Log("crosscheck").Debug("cannot record the voters' log positions", "err", err)
