@@ -75,8 +75,7 @@ func commandWatch(ctx context.Context, c *caller, req commandWatchRequest, send 
 
 	ended := make(chan error, 1)
 	tasks.Go(func() {
-		watch := fleet.WatchCommandRequest{CommandId: req.ID, Output: true}
-		ended <- c.api.Watch(ctx, watch, w.add)
+		ended <- run.Watch(ctx, c.api, req.ID, w.add)
 	})
 	tasks.Go(func() { w.findOffline(ctx, c, req.ID) })
 	tasks.Go(func() { w.followOutput(ctx, c, req.Host) })

@@ -16,11 +16,14 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
 	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/association"
+	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
 
@@ -195,7 +198,7 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 	}
 	sent, err := command.On(online).Send(ctx, api)
 	if err != nil {
-		return nil, explainRejection(err)
+		return nil, explainRejection(ctx, api, command, &online[0], err)
 	}
 
 	answers := map[fleet.NodeID]Preview{}
@@ -214,11 +217,17 @@ func (d *Draft) dryRun(ctx context.Context, unstored func(ssm.Use) bool) (map[fl
 
 // explainRejection rewords the voters' rejection of a dry run. A dry run is a command with the
 // reserved parameter DryRunOnly, and an error about that name would mean nothing to the user.
-func explainRejection(err error) error {
-	if fleet.KindOf(err) == fleet.Denied && strings.Contains(err.Error(), document.DryRunOnly) {
+func explainRejection(ctx context.Context, api *client.Client, command *run.Command, host *fleet.NodeView, rejection error) error {
+	if fleet.KindOf(rejection) != fleet.Denied {
+		return rejection
+	}
+
+	// Only a local decision tells which parameter a denial is about.
+	access, err := targets.AccessOf(ctx, api)
+	if err == nil && policy.DeniesParameter(access.Check(command.Permission(), host), document.DryRunOnly) {
 		return errors.New("a role that is limited to certain documents does not allow dry runs")
 	}
-	return err
+	return rejection
 }
 
 func isOffline(n fleet.NodeView) bool { return n.PingStatus == fleet.PingConnectionLost }

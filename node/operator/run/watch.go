@@ -16,6 +16,11 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// Watch calls f with each event of a command, including the output of finished hosts, until the command ends.
+func Watch(ctx context.Context, api *client.Client, id fleet.CommandID, f func(fleet.WatchEvent) error) error {
+	return api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Output: true}, f)
+}
+
 // Present returns a command's results so far, without waiting for more.
 func Present(ctx context.Context, api *client.Client, id fleet.CommandID) (*Answers, error) {
 	return fetchResultsSoFar(ctx, api, id, func(*fleet.InvocationEvent) {})
@@ -27,7 +32,7 @@ func fetchResultsSoFar(ctx context.Context, api *client.Client, id fleet.Command
 
 	// A watch first sends the current state of each host, and then the counters in ev.Command. If the
 	// command is still running, the watch would then wait for changes, so stop it there.
-	err := api.Watch(ctx, fleet.WatchCommandRequest{CommandId: id, Output: true}, func(ev fleet.WatchEvent) error {
+	err := Watch(ctx, api, id, func(ev fleet.WatchEvent) error {
 		if ev.Invocation != nil {
 			reduce(ev.Invocation)
 		}
