@@ -126,7 +126,7 @@ func TestAssociationEvidence(t *testing.T) {
 		{"drifted", online, 0, func(r *inventoryspec.Association) { r.Status, r.Changes = "Drifted", "mode" }, fleet.SyncDrifted, "NON_COMPLIANT", "would change: mode"},
 		{"failed", online, 0, func(r *inventoryspec.Association) { r.Status, r.Reason = "Failed", "exit 1" }, fleet.SyncFailed, "NON_COMPLIANT", "exit 1"},
 		{"offline", presence.Seen{LastSeen: epoch.Add(-time.Hour), Associations: true}, 0, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "offline; last reported InSync"},
-		{"old agent", presence.Seen{LastSeen: epoch}, 0, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "needs an upgrade"},
+		{"old agent", presence.Seen{LastSeen: epoch}, 0, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "can only be upgraded"},
 		{"stale", online, 2 * time.Hour, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "out of date"},
 		{"no row", online, 0, func(r *inventoryspec.Association) { r.Name = "WEB-STATE" }, fleet.SyncUnknown, "UNKNOWN", "not reported"},
 		{"other version", online, 0, func(r *inventoryspec.Association) { r.Version = "7" }, fleet.SyncUnknown, "UNKNOWN", "reports version 7"},

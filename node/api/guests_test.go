@@ -52,5 +52,5 @@ func TestGuests(t *testing.T) {
 func TestGuestOfAVoterWithoutSignOn(t *testing.T) {
 	f := newFixture(t)
 	_, err := client.NewGuest(f.cred.Fleet, client.Options{Addresses: []string{f.addr}, Now: f.clock}).Providers(t.Context(), "")
-	testcheck.Error(t, err, fleet.NoQuorum, "the host's release does not support single sign-on")
+	testcheck.Error(t, err, fleet.NoQuorum, "the host refused the login request")
 }

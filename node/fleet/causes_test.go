@@ -19,8 +19,8 @@ func TestCause(t *testing.T) {
 		"reworded":      {reworded, true},
 		"wrapped":       {fmt.Errorf("a: %w", fleet.Errorf(fleet.Denied, "b: %w", reworded)), true},
 		"joined":        {errors.Join(fleet.Errorf(fleet.Denied, "a").Because(fleet.ReservedLabel), reworded), true},
-		"from 0.3.0":    {fleet.Errorf(fleet.Denied, "operator ci may not GetSecrets"), true},
-		"other subject": {fleet.Errorf(fleet.Denied, "operator ci may not SendCommand"), false},
+		"text alone":    {fleet.Errorf(fleet.Denied, "operator ci may not GetSecrets"), false},
+		"other subject": {fleet.Errorf(fleet.Denied, "a").Because(fleet.MissingPermission.For("SendCommand")), false},
 		"other cause":   {fleet.Errorf(fleet.Invalid, "near 'may not GetSecrets'").Because(fleet.QuerySyntax), false},
 		"no error":      {},
 	} {

@@ -75,7 +75,7 @@ func (e *evidence) unavailableReason(id fleet.NodeID) string {
 	switch {
 	case e.liveness.Ping(id) != fleet.PingOnline:
 		return "the host is offline"
-	case e.liveness.Seen[id].TooOld():
+	case !e.liveness.Seen[id].Associations:
 		return fleet.ReasonHostTooOld
 	}
 	return ""

@@ -134,7 +134,7 @@ func TestEmergencyAuthorization(t *testing.T) {
 func TestOnlyRevocationKills(t *testing.T) {
 	const short = "voters are unavailable or out of space"
 	denied := fleet.Errorf(fleet.Denied, "the certificate of mi-00000000000000009 is not for its enrolled key")
-	revocation := fleet.Errorf(fleet.Denied, `operator "kim" may open no sessions any more as root`) // as 0.2.0 sends it
+	revocation := fleet.Errorf(fleet.Denied, `operator "kim" was revoked`).Because(fleet.SessionRevoked)
 	for name, c := range map[string]struct {
 		answers [2]error
 		killed  bool

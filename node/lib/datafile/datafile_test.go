@@ -68,7 +68,7 @@ func TestParse(t *testing.T) {
 	}{
 		{"a: 1.10\nb: 0123\nc: '7'\nd:\ne: [x, {f: true}]\n", Options{}, `{a=1.10 b=0123 c="7" d=null e=["x" {f=true}]}`},
 		{"\xff\xfea\x00:\x00 \x00b\x00\r\x00\n\x00", Options{}, `{a="b"}`},
-		{"a\x00:\x00 \x00b\x00", Options{}, "not UTF-8 text"},
+		{"a\x00:\x00 \x00b\x00", Options{}, "line 1 has a NUL byte, so it is not UTF-8 text, but binary data, UTF-32, or UTF-16 without a byte order mark: save the file as UTF-8"},
 		{"a\x00:\x00 \x00b\x00", frozen, `{a="b"}`},
 		{"# nothing\n", Options{}, "null"},
 		{"{\n\t\"a\": [1.0, null, \"\\ud83d\\ude00\"]\n}", Options{}, `{a=[1.0 null "😀"]}`},

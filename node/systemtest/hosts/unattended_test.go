@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,13 +67,8 @@ func TestFiveYearsWithoutRootKey(t *testing.T) {
 			runOnRunningHosts(f)
 		}
 
-		// Older releases would reject n1 by now, but not n3.
-		if remedy := certificateAdvice(f, "n1"); !strings.Contains(remedy, "fleet quorum renew --here") {
-			t.Errorf("doctor's advice for n1 is %q, want fleet quorum renew --here", remedy)
-		}
-		if remedy := certificateAdvice(f, "n3"); remedy != "" {
-			t.Errorf("doctor's advice for n3 is %q, want none", remedy)
-		}
+		requireHealthy(f, "n1")
+		requireHealthy(f, "n3")
 	})
 }
 
@@ -90,16 +84,13 @@ func runOnRunningHosts(f *sim.Fleet) {
 	}
 }
 
-// certificateAdvice returns doctor's remedy for a voter's certificate. Its other checks must pass.
-func certificateAdvice(f *sim.Fleet, voter string) (remedy string) {
+// requireHealthy requires all of doctor's checks of a voter to pass.
+func requireHealthy(f *sim.Fleet, voter string) {
 	f.T.Helper()
 	options := doctor.Options{Addresses: []string{f.Address(voter)}, Dial: f.OperatorHost.DialContext, Now: f.Clock(sim.Operator)}
 	for _, finding := range doctor.ExamineVoters(f.T.Context(), options) {
-		if finding.Check == "certificate" {
-			remedy = finding.Remedy
-		} else if finding.State != doctor.OK {
+		if finding.State != doctor.OK {
 			f.T.Errorf("doctor finds %+v on %s, want OK", finding, voter)
 		}
 	}
-	return remedy
 }
