@@ -219,16 +219,7 @@ func (w *world) expireParameter(n string) {
 func (w *world) loseHost(level uint32) {
 	n := fmt.Sprint(level)
 	h := &host{w: w, name: "lost" + n, addr: testcheck.FreeAddress(w.t)}
-	token := w.path(h.name + ".token")
-	create := "activation create --label role=lost --token-file " + token
-	if level == firstLevel {
-		// Only the first release's client leaves the activations of an operator that it removes.
-		inviter := w.path("inviter")
-		w.runLines("operator add inviter --admin --new "+inviter, create+" --credential "+inviter, "operator rm inviter")
-	} else {
-		w.runLines(create)
-	}
-
+	token := w.joinToken(level)
 	w.runLines("join --enroll-only --data-dir " + h.data() + " --node-name " + h.name + " --advertise " + h.addr + " --token-file " + token)
 	h.start("previous")
 	defer func() {
@@ -248,6 +239,25 @@ func (w *world) loseHost(level uint32) {
 		w.runLines("run --detach --user +personal " + h.name + " -- true") // still an ordinary name
 	}
 	w.runLines("node rm " + h.name + " --yes")
+}
+
+// joinToken returns a file with a token for loseHost. A fleet that began with the first release has one
+// from a removed operator, because that client left their activations. It works below level 8.
+func (w *world) joinToken(level uint32) string {
+	const create = "activation create --limit 10 --label role=lost --token-file "
+
+	orphaned := w.path("orphaned.token")
+	if level == firstLevel {
+		inviter := w.path("inviter")
+		w.runLines("operator add inviter --admin --new "+inviter, create+orphaned+" --credential "+inviter, "operator rm inviter")
+	}
+	if _, err := os.Stat(orphaned); err == nil && level < 8 {
+		return orphaned
+	}
+
+	token := w.path("lost.token")
+	w.runLines(create + token)
+	return token
 }
 
 // allocateAccounts requests personal sessions for people whose account names depend on the feature level:
