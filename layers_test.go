@@ -16,6 +16,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"fleet/raftfsm/entry"
 )
 
 // These tests enforce the architecture rules. They read the source files directly, because the
@@ -541,6 +543,17 @@ var rules = []rule{
 			{"tests", in("node/peer/rpc/rpc_test.go", `import "time"; func f() { time.Sleep(1) }`), ""},
 			{"select", in("node/peer/rpc/rpc.go", `import "time"; func f() { select { case <-time.After(1): case <-done: } }`), ""},
 			{"another Sleep", in("node/peer/rpc/rpc.go", `func f(time struct{ Sleep func(int) }) { time.Sleep(1) }`), ""},
+		},
+	},
+	{
+		name:  "only the state machine knows past feature levels",
+		check: checkPastLevels,
+		bad: []example{
+			{"branch", in("node/node.go", `import "fleet/raftfsm/entry"; var _ = level < entry.Level7`), "entry.Level7"},
+		},
+		good: []example{
+			{"replay", in("raftfsm/history.go", `import "fleet/raftfsm/entry"; var _ = level < entry.Level7`), ""},
+			{"gate", in("node/node.go", `import "fleet/raftfsm/entry"; var _ = level < entry.MinLevel`), ""},
 		},
 	},
 	{
@@ -1126,6 +1139,25 @@ func checkLoggers(t tree) (findings []string) {
 				p == "log/slog" && slices.Contains(slogDefault, strings.TrimSuffix(name, "Context"))
 			if global {
 				findings = append(findings, s.at(n)+": "+path.Base(p)+"."+name+": a logger is passed in")
+			}
+		})
+	})
+	return findings
+}
+
+// pastLevelUsers run while a voter still replays an old log, before the fleet has reached entry.MinLevel.
+var pastLevelUsers = []string{"node/agent/raftmember/peers.go"}
+
+// checkPastLevels finds code for the levels that every running fleet has reached.
+func checkPastLevels(t tree) (findings []string) {
+	t.code(func(s *source) {
+		if strings.HasPrefix(s.path, "raftfsm/") || slices.Contains(pastLevelUsers, s.path) {
+			return
+		}
+		s.uses(func(n ast.Node, p, name string) {
+			level, err := strconv.Atoi(strings.TrimPrefix(name, "Level"))
+			if p == module+"/raftfsm/entry" && err == nil && level <= int(entry.MinLevel) {
+				findings = append(findings, s.at(n)+": every running fleet has reached entry."+name+": delete the branch")
 			}
 		})
 	})

@@ -33,7 +33,7 @@ func (w *world) data() map[string]string {
 	// A host reads the secret through the grant, without a credential.
 	for h, want := range map[*host]string{w.hosts[1]: "", w.hosts[2]: "test value\n"} {
 		cmd := w.command("", "previous", "param", "get", "/web/password")
-		cmd.Env = append(cmd.Env, "FLEET_CREDENTIAL=", "FLEET_SOCKET="+filepath.Join(h.data(), "fleet.sock"))
+		cmd.Env = append(cmd.Env, "FLEET_CREDENTIAL=", "FLEET_SOCKET="+h.socket())
 		if out, err := cmd.Output(); string(out) != want {
 			w.t.Errorf("%s read %q through the grant, want %q: %v", h.name, out, want, err)
 		}

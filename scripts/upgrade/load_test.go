@@ -184,12 +184,17 @@ func (l *load) judge(node fleet.NodeID) {
 			}
 			states[i.StatusDetails]++
 			runs := witness[id+" "+string(i.InstanceId)]
-			switch i.StatusDetails {
-			case "Success":
+			switch {
+			case i.Name == oldHostName && i.Code() == fleet.HostTooOld:
+				// If a former leader had sent the command, the reason says that it may have run.
+				if runs > 1 || (runs == 1 && i.Reason == fleet.ReasonHostTooOld) {
+					t.Errorf("%s on %s was refused (%s), and ran %d times", id, i.Name, i.Reason, runs)
+				}
+			case i.StatusDetails == "Success":
 				if runs != 1 {
 					t.Errorf("%s on %s succeeded and ran %d times", id, i.Name, runs)
 				}
-			case "Interrupted":
+			case i.StatusDetails == "Interrupted":
 				if runs > 1 {
 					t.Errorf("%s on %s ran %d times", id, i.Name, runs)
 				}
@@ -211,5 +216,5 @@ func (l *load) judge(node fleet.NodeID) {
 			}
 		}
 	}
-	t.Logf("acknowledged: %d labels, %d commands on four hosts: %v; refused: %d", l.labels, len(l.commands), states, len(l.failed))
+	t.Logf("acknowledged: %d labels, %d commands on all hosts: %v; refused: %d", l.labels, len(l.commands), states, len(l.failed))
 }

@@ -17,6 +17,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// clients are the versions whose CLI must work at every step of an upgrade.
+var clients = []string{"previous", "this"}
+
 // upAndDown upgrades and downgrades the hosts ORDERS times, in the orders that SEED selects.
 func (w *world) upAndDown() *rand.Rand {
 	r, level := rand.New(rand.NewPCG(uint64(number(w.t, "SEED", 1)), 0)), w.level()
@@ -35,27 +38,34 @@ func (w *world) upAndDown() *rand.Rand {
 }
 
 // TestMixedVersions moves a fleet between the last release and this tree under load.
-// Nothing that was acknowledged is lost, and all data and permissions stay the same.
+// Nothing that was acknowledged is lost, and all data and permissions stay the same. One host stays on
+// the release before the last, until the others have been upgraded.
 func TestMixedVersions(t *testing.T) {
 	t.Parallel()
 
 	// This tree's voters take a snapshot every few seconds, so that both versions start from
 	// snapshots and receive them.
-	w := newWorld(t, map[string]string{"previous": releaseBinary(t, Last), "this": snapshottingBinary(t)})
+	w := newWorld(t, map[string]string{
+		"too old":  releaseBinary(t, tooOld),
+		"previous": releaseBinary(t, Last),
+		"this":     snapshottingBinary(t),
+	})
 	if got := string(w.mustFleet("previous", "version", "-o", "name")); got != Last+"\n" {
 		t.Fatalf("release %s reports the version %q", Last, got)
 	}
 
 	w.populate(releases[Last].level)
 	w.installPackage("previous", "changed: installed monitor 1.0")
+	behind := w.joinOldHost()
 	listings := slices.Concat(level6Listings, level7Listings, level8Listings)
 	listed := w.outputs("previous", listings...)
 
 	restore := w.upgradeUnderLoad()
+	w.upgradeOldHost(behind)
 
 	w.same("listings after the upgrade", listed, w.outputs("previous", listings...))
 	w.installPackage("this", "monitor 1.0 is already installed")
-	for cli := range w.binaries {
+	for _, cli := range clients {
 		w.mustFleet(cli, "runbook", "run", "locking")
 	}
 	w.previousCannotBackUp()
@@ -94,7 +104,7 @@ func (w *world) upgradeUnderLoad() (restore func(h *host, role string)) {
 	w.same("definitions after the upgrade", definitions, w.definitions("previous"))
 	w.same("history after the upgrade", history, w.history())
 	w.same("permissions after the upgrade", permissions, w.permissions())
-	for cli := range w.binaries {
+	for _, cli := range clients {
 		w.mustFleet(cli, "audit", "verify")
 		w.mustFleet(cli, "window", "run", "nightly")
 		w.mustFleet(cli, "state", "run", "kept")
@@ -112,7 +122,7 @@ func (w *world) exchange(r *rand.Rand, hosts []*host, version string) {
 		h.start(version)
 		w.await(h.name+" to hear from the quorum as "+version, h.ready)
 		w.await(h.name+" to replay its log and serve clients", h.serves)
-		for cli := range w.binaries {
+		for _, cli := range clients {
 			w.mustFleet(cli, "node", "ls")
 			w.mustFleet(cli, "run", "--node", h.name, "--yes", "--", "true")
 		}

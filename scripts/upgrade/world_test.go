@@ -118,8 +118,29 @@ func (w *world) await(what string, f func() bool) {
 	}
 }
 
-func (h *host) data() string { return filepath.Join(h.w.dir, h.name) }
-func (h *host) log() string  { return filepath.Join(h.w.dir, h.name+".log") }
+func (h *host) data() string   { return filepath.Join(h.w.dir, h.name) }
+func (h *host) socket() string { return filepath.Join(h.data(), "fleet.sock") }
+func (h *host) log() string    { return filepath.Join(h.w.dir, h.name+".log") }
+
+// newHost returns a host that has not joined yet. Its agent is killed when the test ends.
+func (w *world) newHost(name string) *host {
+	h := &host{w: w, name: name, addr: testcheck.FreeAddress(w.t)}
+	w.t.Cleanup(func() {
+		if h.cmd != nil {
+			_ = h.cmd.Process.Kill()
+			<-h.ended
+		}
+	})
+	return h
+}
+
+// join enrolls the host with a version, and starts it.
+func (h *host) join(version, tokenFile string) {
+	h.w.t.Helper()
+	h.w.mustFleet(version, "join", "--enroll-only", "--data-dir", h.data(), "--node-name", h.name, "--advertise", h.addr, "--token-file", tokenFile)
+	h.start(version)
+	h.w.await(h.name+" to hear from the quorum", h.ready)
+}
 
 // start runs the host with a version.
 func (h *host) start(version string) {
@@ -153,7 +174,7 @@ func (h *host) stop() {
 }
 
 func (h *host) ready() bool {
-	out, err := h.w.fleet(h.version, "status", "-o", "json", "--socket", filepath.Join(h.data(), "fleet.sock"))
+	out, err := h.w.fleet(h.version, "status", "-o", "json", "--socket", h.socket())
 	h.lastStatus = fmt.Sprintf("%s\n%v", out, err)
 	return err == nil && bytes.Contains(out, []byte(`"QuorumReachable": true`))
 }
@@ -187,12 +208,6 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 	check(t, err)
 	w := &world{t: t, dir: dir, binaries: binaries}
 	t.Cleanup(func() {
-		for _, h := range w.hosts {
-			if h.cmd != nil {
-				_ = h.cmd.Process.Kill()
-				<-h.ended
-			}
-		}
 		if t.Failed() {
 			t.Logf("kept: %s", dir)
 		} else {
@@ -200,7 +215,7 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 		}
 	})
 	for n := range 4 {
-		w.hosts = append(w.hosts, &host{w: w, name: "h" + strconv.Itoa(n+1), addr: testcheck.FreeAddress(t)})
+		w.hosts = append(w.hosts, w.newHost("h"+strconv.Itoa(n+1)))
 	}
 	first := w.hosts[0]
 	credential, key, token := filepath.Join(dir, "credential"), filepath.Join(dir, "root.key"), filepath.Join(dir, "token")
@@ -210,9 +225,7 @@ func newWorld(t *testing.T, binaries map[string]string) *world {
 	w.await("h1 to lead", first.ready)
 	w.mustFleet("previous", "activation", "create", "--limit", "3", "--label", "env=prod", "--token-file", token)
 	for _, h := range w.hosts[1:] {
-		w.mustFleet("previous", "join", "--enroll-only", "--data-dir", h.data(), "--node-name", h.name, "--advertise", h.addr, "--token-file", token)
-		h.start("previous")
-		w.await(h.name+" to hear from the quorum", h.ready)
+		h.join("previous", token)
 	}
 	w.mustFleet("previous", "quorum", "add", "h2", "h3", "--root-key", key, "--yes")
 	w.cred, err = identity.LoadCredential(credential)
