@@ -13,7 +13,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// ErrRolledBack is returned by Begin when the agent must exit so that the previous binary can start.
+// ErrRolledBack means that the agent must exit so that the previous binary can start.
 var ErrRolledBack = errors.New("the upgrade was rolled back")
 
 // Begin must be called first at agent startup. It counts the start, and reports whether this
@@ -31,12 +31,11 @@ func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err
 			r.Tries++
 			return r, true, nil
 		case RollBack:
-			if err := (installation{r.Program}).rollBack(); err != nil {
+			if err := restorePrevious(r, now, why); err != nil {
 				needsConfirm = true // the rollback failed, so continue with this binary
 				return r, false, err
 			}
-			r.end(RolledBack, now, why)
-			exitReason = fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, why, r.From.Version)
+			exitReason = errRolledBack(r)
 			return r, true, nil
 		case RecordRollback:
 			r.end(RolledBack, now, restoreUnstarted(r, why))
@@ -45,6 +44,36 @@ func Begin(dir string, self fleet.Digest, now time.Time) (needsConfirm bool, err
 		return r, false, nil
 	})
 	return needsConfirm, errors.Join(err, exitReason)
+}
+
+// Abandon rolls back the pending upgrade to this binary, which can never become healthy. It then returns
+// ErrRolledBack, like Begin. It returns nil if no such upgrade is pending.
+func Abandon(dir string, self fleet.Digest, now time.Time, why string) error {
+	var exitReason error
+	err := update(dir, func(r *Record) (_ *Record, write bool, _ error) {
+		if r == nil || r.Stage != Pending || r.To.Digest != self.String() {
+			return r, false, nil
+		}
+		if err := restorePrevious(r, now, why); err != nil {
+			return r, false, err
+		}
+		exitReason = errRolledBack(r)
+		return r, true, nil
+	})
+	return errors.Join(err, exitReason)
+}
+
+// restorePrevious installs the previous binary again, and ends the upgrade.
+func restorePrevious(r *Record, now time.Time, why string) error {
+	if err := (installation{r.Program}).rollBack(); err != nil {
+		return err
+	}
+	r.end(RolledBack, now, why)
+	return nil
+}
+
+func errRolledBack(r *Record) error {
+	return fleet.Errorf(fleet.Unavailable, "%w: %s: %s; restored %s", ErrRolledBack, r.To.Version, r.Reason, r.From.Version)
 }
 
 // restoreUnstarted restores the previous binary if the new one is installed, although the service has

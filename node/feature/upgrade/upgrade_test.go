@@ -756,6 +756,23 @@ func TestRollbackRestoresBinaryThatNeverStarted(t *testing.T) {
 	}
 }
 
+func TestNewBinaryAbandonsItsUpgrade(t *testing.T) {
+	h := newHost(t)
+	if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
+		t.Fatalf("the step returned %v, want ErrRestarting", err)
+	}
+	testcheck.NoError(t, Abandon(h.data, fleet.Sum([]byte("another binary")), time.Now(), "not its upgrade"))
+
+	err := Abandon(h.data, fleet.Sum(newText), time.Now(), "the fleet is too old")
+
+	if !errors.Is(err, ErrRolledBack) {
+		t.Errorf("got %v, want ErrRolledBack", err)
+	}
+	if r, installed := h.record(), h.inPlace(); r.Stage != RolledBack || r.Reason != "the fleet is too old" || installed != string(oldText) {
+		t.Errorf("got %+v with %q installed, want a rollback with the reason", r, installed)
+	}
+}
+
 // A new binary has exited, and the reason for its rollback quotes the line of its log that explains why.
 func TestLastMessage(t *testing.T) {
 	crash := []string{

@@ -209,8 +209,8 @@ func (u *Upgrader) Run(ctx context.Context) error {
 // its log reports an earlier feature level.
 const oldFleetGrace = 10 * time.Second
 
-// confirmOnceHealthy repeats confirmIfHealthy until it has a result. It fails if the fleet is too old, which
-// stops the agent: the guard, which is the previous binary, then rolls back and records the agent's last message.
+// confirmOnceHealthy repeats confirmIfHealthy until it has a result. If the fleet is too old, it rolls
+// back itself, because the guard would record only a timeout. The error then stops the agent.
 func (u *Upgrader) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (confirmed bool, _ error) {
 	lastError, since := "", time.Now()
 	for {
@@ -224,7 +224,7 @@ func (u *Upgrader) confirmOnceHealthy(ctx context.Context, self fleet.Digest) (c
 			lastError, since = msg, time.Now()
 		}
 		if fleet.FleetTooOld.In(err) && time.Since(since) >= oldFleetGrace {
-			return false, errors.New(lastError) // without the hint, which would be the last message
+			return false, upgrade.Abandon(u.cfg.DataDir, self, u.cfg.Now(), lastError)
 		}
 		if !sleep.For(ctx, confirmPoll) {
 			return false, context.Cause(ctx)
