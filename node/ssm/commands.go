@@ -110,6 +110,10 @@ type Command struct {
 	Operator string `json:"Operator,omitempty"`
 	RunAs    string `json:"RunAs,omitempty"`
 
+	// UndeliverableCount is a fleet extension: the hosts that were skipped or refused the command. As in SSM,
+	// they are not errors, so the command can still be a success.
+	UndeliverableCount int `json:"UndeliverableCount,omitempty"`
+
 	// PersonalAccount is a fleet extension: the name on the host, if RunAs asks for a personal account.
 	PersonalAccount string `json:"PersonalAccount,omitempty"`
 

@@ -35,6 +35,7 @@ var extensions = map[string]bool{
 	"CreateActivationRequest.Replaces":    true,
 	"CreateActivationRequest.LiteralTags": true,
 	"Activation.LiteralTags":              true,
+	"Command.UndeliverableCount":          true,
 	"Command.PersonalAccount":             true,
 	"Activation.Replaces":                 true,
 	"Activation.ReplacesName":             true,

@@ -190,7 +190,7 @@ func commandTable(commands []ssm.Command) *display.Table {
 			cmd.CommandId,
 			display.Date(fleet.Instant(cmd.RequestedDateTime)),
 			cmd.Operator,
-			display.StatusText(cmd.Status, cmd.StatusDetails),
+			commandStatusText(cmd),
 			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
 			strconv.Itoa(cmd.ErrorCount),
 			display.Truncate(run.Summary(cmd), summaryWidth),
@@ -199,6 +199,15 @@ func commandTable(commands []ssm.Command) *display.Table {
 		)
 	}
 	return t.DropEmpty(optionalColumns)
+}
+
+// commandStatusText returns the status of a whole command. SSM's "Success" ignores undeliverable hosts.
+func commandStatusText(cmd ssm.Command) string {
+	text := display.StatusText(cmd.Status, cmd.StatusDetails)
+	if cmd.Status == fleet.Success.Details() {
+		text += remoterun.CountIfAny(cmd.UndeliverableCount, "Undeliverable")
+	}
+	return text
 }
 
 func commandShow(env *cmdenv.Env, c *cli.Context) error {
@@ -245,7 +254,7 @@ func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 		"requested", display.Date(fleet.Instant(cmd.RequestedDateTime)),
 		"by", cmd.Operator,
 		"as user", cmd.RunAs,
-		"status", display.StatusText(cmd.Status, cmd.StatusDetails),
+		"status", commandStatusText(cmd),
 		"cancelled by", strings.Join(cmd.CancelledBy, " "),
 		"targets", fmt.Sprintf("%d, %d done, %d with errors, %d not delivered in time",
 			cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),

@@ -74,6 +74,9 @@ func Command(c *fleet.Command) ssm.Command {
 		if st == fleet.DeliveryTimedOut {
 			v.DeliveryTimedOutCount += int(n)
 		}
+		if st == fleet.Undeliverable {
+			v.UndeliverableCount += int(n)
+		}
 	}
 	return v
 }
