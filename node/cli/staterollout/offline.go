@@ -5,13 +5,16 @@ package staterollout
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 )
 
@@ -22,6 +25,21 @@ func offlineFailures(c *cli.Context, rollout *fleet.ExecutionView) int {
 		return 0
 	}
 	return rollout.Hosts.Offline
+}
+
+// noteOldHosts names the hosts that a rollout counted as offline, although they only need an upgrade.
+func noteOldHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
+	nodes, _ := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{}) // the note is only advice
+	var old []string
+	for _, n := range nodes {
+		if slices.Contains(n.Warnings, fleet.WarnHostTooOld) && slices.Contains(rollout.Offline, n.Name) {
+			old = append(old, n.Name)
+		}
+	}
+
+	if len(old) > 0 {
+		env.Notes([]string{"these hosts count as offline until you upgrade them: " + fleet.FewOf(old)})
+	}
 }
 
 // noteOfflineHosts names the offline hosts that lack the active version, even if it needed no rollout.

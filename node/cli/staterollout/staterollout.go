@@ -232,6 +232,7 @@ func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (e
 	}
 	if rollout.Activated && rollout.Hosts.Offline > 0 && !runByVoters(c, api, r.AssociationView) {
 		env.Notes([]string{"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule"})
+		noteOldHosts(env, c, api, rollout)
 	}
 	return cmp.Or(reportStranded(env, c, api, r.AssociationView), rolloutExit(c, r.AssociationView))
 }
