@@ -190,18 +190,18 @@ func newNode(i int, name string, labels map[string]string) *fleet.Node {
 type fakeStateWriter struct {
 	store *state.Store
 
-	mu          sync.Mutex // guards the fields below
-	mutate      func(operation string, body, proof []byte) ([]byte, error)
-	readErr     error // returned by linearizable reads
-	reads       int   // number of linearizable reads
-	seen        map[fleet.NodeID]presence.Seen
-	details     map[fleet.Digest]*runcmd.Detail
-	blobs       map[fleet.Digest][]byte
-	quorum      statewriter.QuorumView
-	eligible    []fleet.NodeID
-	state       []byte // written by WriteState
-	hold        chan struct{}
-	output      func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
+	mu       sync.Mutex // guards the fields below
+	mutate   func(operation string, body, proof []byte) ([]byte, error)
+	readErr  error // returned by linearizable reads
+	reads    int   // number of linearizable reads
+	seen     map[fleet.NodeID]presence.Seen
+	details  map[fleet.Digest]*runcmd.Detail
+	blobs    map[fleet.Digest][]byte
+	quorum   statewriter.QuorumView
+	eligible []fleet.NodeID
+	state    []byte // written by WriteState
+	hold     chan struct{}
+	output   func(ctx context.Context, host fleet.NodeID, req *rpc.ReadOutputRequest) (*rpc.ReadOutputResponse, error)
 
 	histories map[fleet.Digest][]fleet.Invocation
 }

@@ -65,11 +65,15 @@ func upgradeFromOldRelease(t *testing.T, release string) {
 	l.Wait("the warning about host3", time.Minute, func() bool {
 		return first.Sh("fleet status -o json | grep -q "+fleet.WarnHostTooOld).Code == 0
 	})
+	l.Wait("host2 to reach the restarted voter", time.Minute, func() bool { return first.Sh("fleet node ls | grep -q 'host2.*Online'").Code == 0 })
 	sh("fleet status").Has("before 0.6.0.*: host3")
 	sh("fleet run host3 -- touch /root/ran").Has("can only be upgraded")
 	if behind.HasFile("/root/ran") {
 		t.Error("the command ran on the old host")
 	}
+	sh("fleet run --all --yes -- true").Want(2)
+	sh("fleet command ls --limit 1").Has("Success, 1 Undeliverable")
+	sh("fleet state put banner --all --yes --document Fleet-File Path=/etc/banner Content=hello").Want(2).Has("count as offline until you upgrade them: host3")
 
 	sh("fleet upgrade --file new --yes").OK()
 	sh("fleet run host3 -- touch /root/ran").OK()

@@ -100,7 +100,7 @@ func writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
 		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
 		"voters", fmt.Sprintf("revision %d of the signed list", f.TrustVersion),
-		"features", fmt.Sprintf("level %d; it rises once all voters support newer features", f.FeatureLevel),
+		"features", fmt.Sprintf("level %d", f.FeatureLevel),
 		"backups", lastBackups(f.Backups))
 }
 

@@ -166,7 +166,7 @@ func (w *Writer) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) er
 
 	names := w.joinNames(behind)
 	if need <= entry.MinLevel {
-		return fleet.Errorf(fleet.Conflict, "the fleet cannot work while voter %s runs a release before %s", names, entry.MinRelease).
+		return fleet.Errorf(fleet.Conflict, "this release cannot work with the fleet while voter %s runs a release before %s", names, entry.MinRelease).
 			Because(fleet.FleetTooOld).
 			WithHint("replace the binary on %s, and restart fleet there", names)
 	}

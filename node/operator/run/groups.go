@@ -75,7 +75,7 @@ const (
 	removedDuring  = "Removed"        // the host was removed from the fleet during the command
 	removedBefore  = "RemovedBefore"  // the host was removed earlier
 	withoutExit    = "WithoutExit"    // the command failed without an exit code, or without output
-	tooOld         = "TooOld"         // the host's release cannot run the document
+	tooOld         = "TooOld"         // the host's release cannot run the command
 	hostBusy       = "Waited"         // the command waited behind others on the host
 	skippedOffline = "SkippedOffline" // the host was offline
 	notAttempted   = "NotAttempted"   // the current leader did not try to deliver the command
@@ -95,7 +95,7 @@ var remedies = map[string]string{
 	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",
 	notAttempted:        "check fleet status; an earlier leader may have delivered the command. To retry: fleet command rerun %s --failed",
 	"Undeliverable":     "the host rejected the command for the reason shown; nothing ran",
-	tooOld:              "the host's release is too old for this document: fleet upgrade --file FILE, then fleet command rerun %s --node NODE",
+	tooOld:              "upgrade the host with fleet upgrade --file FILE, then run: fleet command rerun %s --node NODE",
 	"Interrupted":       "the host stopped during the command, which is not retried automatically: check the host, then run: fleet command rerun %s --node NODE",
 	"Cancelled":         "the command was cancelled; to run it again: fleet command rerun %s --failed",
 	"Terminated":        "not started because too many other hosts failed; fix the cause, then run: fleet command rerun %s --failed",

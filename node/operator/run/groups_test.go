@@ -11,7 +11,7 @@ import (
 func TestReleasedHostIsTooOldForStoredInterpolation(t *testing.T) {
 	const reason = "document: 8:7: parameters.integration.interpolationType: it must be ENV_VAR or text" // from release 0.2.0
 	got := new(Answers).remedy(fleet.InvocationEvent{Name: "web1", StatusDetails: "Undeliverable", Reason: reason})
-	if !strings.Contains(got, "too old for this document: fleet upgrade") {
+	if !strings.Contains(got, "upgrade the host with fleet upgrade") {
 		t.Errorf("got the remedy %q", got)
 	}
 }
