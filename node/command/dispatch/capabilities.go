@@ -27,8 +27,13 @@ func (d *Dispatcher) agentOf(node fleet.NodeID) (agent Agent, known bool) {
 	return d.cfg.Agent(node)
 }
 
-// whyOutdated returns why a host is too old for a command, or "".
-func (d *Dispatcher) whyOutdated(node fleet.NodeID, c *fleet.Command, needs []fleet.Capability, now time.Time) string {
+// reasonMayHaveArrived is for a host that was sent the command before the leader knew its release. Unlike one
+// that lacks a capability, it does not refuse the command itself.
+const reasonMayHaveArrived = "; an earlier attempt may have reached it"
+
+// whyOutdated returns why a host is too old for a command, or "". attempted is whether this leader has
+// already tried to deliver it.
+func (d *Dispatcher) whyOutdated(node fleet.NodeID, c *fleet.Command, needs []fleet.Capability, attempted bool, now time.Time) string {
 	agent, known := d.agentOf(node)
 	if !known {
 		return ""
@@ -38,6 +43,9 @@ func (d *Dispatcher) whyOutdated(node fleet.NodeID, c *fleet.Command, needs []fl
 	// long ago, and been upgraded since.
 	isLastHeartbeat := agent.Age <= now.Sub(d.since)+liveness.HeartbeatInterval
 	if agent.Capabilities.TooOld() && isLastHeartbeat && c.DocumentName != upgradeorder.Document {
+		if attempted || d.inherited(c) {
+			return fleet.ReasonHostTooOld + reasonMayHaveArrived
+		}
 		return fleet.ReasonHostTooOld
 	}
 
@@ -58,10 +66,6 @@ func neededCapabilities(c *fleet.Command) []fleet.Capability {
 	return fleet.NeededCapabilities(parameters)
 }
 
-// reasonMayHaveArrived is for a host that was sent the command before the leader knew its release. Unlike one
-// that lacks a capability, it does not refuse the command itself.
-const reasonMayHaveArrived = "; an earlier attempt may have reached it"
-
 // refuseOutdated ends the command on those of the ready targets that are too old for it, and returns the others.
 func (l *deliveryLoop) refuseOutdated(ctx context.Context, c *fleet.Command, ready []uint32, now time.Time) (others []uint32) {
 	if l.needs == nil {
@@ -70,11 +74,7 @@ func (l *deliveryLoop) refuseOutdated(ctx context.Context, c *fleet.Command, rea
 
 	for _, index := range ready {
 		h := l.host(index)
-		reason := l.d.whyOutdated(c.Targets[index], c, *l.needs, now)
-		if reason == fleet.ReasonHostTooOld && (h.attempted || l.d.inherited(c)) {
-			reason += reasonMayHaveArrived
-		}
-
+		reason := l.d.whyOutdated(c.Targets[index], c, *l.needs, h.attempted, now)
 		if reason == "" || h.accepted || l.d.recordOutdated(ctx, c, index, reason) != nil {
 			others = append(others, index)
 			continue
