@@ -38,6 +38,7 @@ var intendedBreaks []intendedBreak
 // an assertion, a wait cannot be dropped. Empty the list when you pin a new release.
 var rewordedWaits = strings.NewReplacer(
 	"quorum +reached", "quorum +reachable",
+	"'^hosts: 1 compliant' fleet patch status", "'^1 of 1 host is patched' fleet patch status",
 )
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
