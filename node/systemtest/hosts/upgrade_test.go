@@ -55,7 +55,8 @@ func (k *fakeServiceManager) Logs(context.Context, int) ([]string, error) { retu
 func (k *fakeServiceManager) Output(_ context.Context, args ...string) ([]byte, error) {
 	b, err := os.ReadFile(args[0])
 	version := strings.TrimSpace(string(b))
-	return fmt.Appendf(nil, `{"Version":%q,"Platform":%q,"DataDirs":["1"]}`, version, upgradeorder.ThisPlatform()), err
+	const facts = `{"Version":%q,"Platform":%q,"DataDirs":["1"],"FeatureLevel":%d}`
+	return fmt.Appendf(nil, facts, version, upgradeorder.ThisPlatform(), entry.MaxLevel), err
 }
 
 func (k *fakeServiceManager) Status(context.Context) (service.Status, error) {
