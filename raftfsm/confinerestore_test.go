@@ -134,7 +134,8 @@ func TestForgedAccess(t *testing.T) {
 		}, "do not match the signed request", "do not match the signed request"},
 		{"role beyond its signer", func(w *world) { w.grant("lea", rule("", "DefineRole")) },
 			func(w *world) { force(w, "lea", w.role("lea", rule("", "SendCommand")), applyDefine) }, "without having", "without having"},
-		{"feature level", nil, func(w *world) { w.tamper(func(s *step) { s.SetFeatures(4, 0) }) }, "below the committed level 8", "roles or leases, which feature level 4 does not support"},
+		{"feature level", nil, func(w *world) { w.tamper(func(s *step) { s.SetFeatures(4, 0) }) },
+			fmt.Sprint("below the committed level ", entry.MaxLevel), "roles or leases, which feature level 4 does not support"},
 
 		{"lease content", leased, func(w *world) {
 			w.forgeLease(func(l *state.Lease) { l.Request = w.lease("ci", 600, "admin").Request })

@@ -86,7 +86,6 @@ func TestWaitingHostsAreQuiet(t *testing.T) {
 func newLateForest(t *testing.T) (*forest, *fleet.Command) {
 	f := newForest(t, 625)
 	f.cpu.cost = 35 * time.Millisecond
-	f.must(&entry.Features{Stamp: time.Now().UnixNano(), Level: entry.MaxLevel})
 	c := f.send(1)
 	time.Sleep(time.Minute - extendAhead - time.Second)
 	return f, c
