@@ -18,8 +18,8 @@ test("hosts that were never scanned are unknown", async ({ page, admin }) => {
   await page.reload();
   await expect(rows).toHaveCount(3);
   expect(await shownCommand(page)).toBe("fleet patch status --node 'node[01-03]' --max-age 7d");
-  expect(await admin.run(await shownCommand(page))).toMatch(
-    /^0 of 3 hosts are patched\n.*node\[01-03\] +unknown +never scanned/s,
+  expect(await admin.run(await shownCommand(page))).toBe(
+    "0 of 3 hosts are patched\n\nHOSTS        STATE    WHY            SINCE\nnode[01-03]  unknown  never scanned  -\n",
   );
   await page.getByRole("button", { name: "Compliant 0", exact: true }).click();
   await expect(page.getByText("No hosts match")).toBeVisible();
