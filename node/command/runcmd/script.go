@@ -15,6 +15,8 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/actions"
+	"fleet/node/spec/bashism"
+	"fleet/node/system/bash"
 	"fleet/node/system/fapolicyd"
 	"fleet/node/system/process"
 )
@@ -166,7 +168,7 @@ func runScript(ctx context.Context, t *Task, in scriptInputs) Outcome {
 	}
 
 	name := fmt.Sprintf("script-%d", t.Number)
-	text := in.script
+	text := bashism.Typed(in.script) // without the mark for bash, so that line numbers are right
 	if in.powerShell(runtime.GOOS) {
 		// PowerShell runs only .ps1 files, and Windows PowerShell uses the host's code page unless
 		// there is a byte order mark.
@@ -254,13 +256,9 @@ func (in *scriptInputs) powerShell(goos string) bool {
 	return in.shell == shellPowerShell
 }
 
-// Search paths for optional shells.
-var (
-	bashPaths       = []string{"/bin/bash", "/usr/bin/bash", "/usr/local/bin/bash"}
-	powerShellPaths = []string{"/usr/bin/pwsh", "/usr/local/bin/pwsh", "/opt/microsoft/powershell/7/pwsh", "/snap/bin/pwsh"}
-)
+var powerShellPaths = []string{"/usr/bin/pwsh", "/usr/local/bin/pwsh", "/opt/microsoft/powershell/7/pwsh", "/snap/bin/pwsh"}
 
-// interpreter returns the command line that runs the script at path. If PowerShell or bash is not
+// interpreter returns the command line that runs the script at path. If PowerShell is not
 // installed, it returns the arguments along with the error, so that tests can check them on any system.
 func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 	switch {
@@ -277,18 +275,20 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 		shell, err := firstFile("PowerShell", powerShellPaths)
 		return []string{shell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass", "-File", path}, err
 	case in.shell == shellBash:
-		shell, err := firstFile("bash", bashPaths)
+		shell, err := bash.Path()
 		return []string{shell, path}, err
 	case goos == "windows":
 		return nil, fmt.Errorf(
-			"the shell %s is not available on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
+			"the shell %s is not available on Windows: quote the whole command for PowerShell, without --stdin or script arguments", in.shell)
 	case in.shell == shellAuto && strings.HasPrefix(in.script, "#!"):
 		if err := checkShebang(in.script); err != nil {
 			return nil, err
 		}
 		return []string{path}, nil
 	}
-	return []string{"/bin/sh", path}, nil
+
+	shell, err := bash.ShellFor(in.script)
+	return []string{shell, path}, err
 }
 
 // findWindowsPowerShell returns the newest PowerShell that can run the script on Windows.

@@ -25,7 +25,7 @@ func runBuiltin(t *testing.T, name string, parameters map[string][]string) (*tic
 
 func TestScriptsOfOurDocument(t *testing.T) {
 	bash := "bash"
-	if _, err := firstFile("bash", bashPaths); err != nil {
+	if _, err := os.Stat("/bin/bash"); err != nil {
 		bash = ""
 	}
 	tests := []struct {

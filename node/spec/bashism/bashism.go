@@ -2,8 +2,8 @@
 // with bash instead. dash accepts much of that syntax with another meaning: it reads
 // "backup &>log && rm data" as "start the backup in the background, and remove the data".
 //
-// Clients apply this package before they sign a script. It changes only the script's text, so it
-// works on hosts of every release, and what is already stored keeps its meaning.
+// Clients mark such a script with a first line before they sign it, so what is already stored keeps
+// its meaning. The host removes the line and starts bash.
 package bashism
 
 import (
@@ -12,6 +12,7 @@ import (
 )
 
 // preamble is the line that Switch adds. Stored scripts contain it, so Typed must always recognize it.
+// A host of release 0.6.0 does not, and runs it.
 //
 // The same script may go to Windows hosts. A backslash escapes nothing in PowerShell, which
 // therefore discards one string and reads the rest of the line as a comment.
@@ -24,8 +25,8 @@ const preamble = `echo "\" >$null # added by fleet" >/dev/null; if [ "${BASH##*/
 	`for _sh in /bin/bash /usr/bin/bash /usr/local/bin/bash; do [ -x $_sh ] && $_sh -c '[ "$BASH" ]' && exec $_sh "$0" "$@"; done; ` +
 	`echo 'fleet: bash is not installed; /bin/sh may misread this script' >&2; fi` + "\n"
 
-// Switch returns a script that runs with bash where it is installed, if Find reports bash
-// syntax. Any other script is returned unchanged.
+// Switch returns a script that runs with bash, if Find reports bash syntax. Any other script is
+// returned unchanged.
 func Switch(script string) string {
 	if Find(script) == "" {
 		return script

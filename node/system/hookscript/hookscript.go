@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/bashism"
+	"fleet/node/system/bash"
 	"fleet/node/system/pkgtool"
 )
 
@@ -48,8 +50,8 @@ func (r Runner) Run(ctx context.Context, name, script string, env ...string) err
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %s", Timeout))
 	defer cancel()
 
-	text := script + "\n"
-	shell := *r.Tools // a copy, so that env does not reach other programs
+	text := bashism.Typed(script) + "\n" // without the mark for bash, so that line numbers are right
+	shell := *r.Tools                    // a copy, so that env does not reach other programs
 	shell.Env = slices.Concat(shell.Env, env)
 	if shell.Windows != nil {
 		return shell.RunPowerShell(ctx, filepath.Join(r.Dir, name+".ps1"), text)
@@ -64,7 +66,11 @@ func (r Runner) Run(ctx context.Context, name, script string, env ...string) err
 	if strings.HasPrefix(text, "#!") {
 		return shell.Once(ctx, path)
 	}
-	return shell.Once(ctx, "/bin/sh", path)
+	interpreter, err := bash.ShellFor(script)
+	if err != nil {
+		return err
+	}
+	return shell.Once(ctx, interpreter, path)
 }
 
 // writeExecutable blocks forks while it writes, for the reason given at process.WriteScript.
