@@ -257,6 +257,10 @@ func showStandingWork(env *cmdenv.Env, r upgradecheck.Report) {
 		message := fmt.Sprintf("%s %s will change: %s", change.Type, change.Name, change.Reason)
 		env.WarningLines([]fleet.Warning{{Message: message, Remedy: change.Remedy}})
 	}
+	for _, unsafe := range r.Unsafe {
+		message := fmt.Sprintf("%s %s stays unsafe: %s", unsafe.Type, unsafe.Name, unsafe.Reason)
+		env.WarningLines([]fleet.Warning{{Message: message, Remedy: unsafe.Remedy}})
+	}
 	for _, gap := range r.NotChecked {
 		env.WarningLines([]fleet.Warning{{Message: "not checked whether the upgrade stops " + gap.Message, Remedy: gap.Remedy}})
 	}

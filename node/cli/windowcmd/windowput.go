@@ -98,7 +98,7 @@ func windowFlags() []cli.Flag {
 		taskflags.Opt.User.Define("run the document and the command as `USER` instead of root", "u"),
 		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
 		remoterun.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
-		remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
+		remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 with --patch or --concurrency)"),
 		remoterun.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
 		remoterun.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
 		taskflags.Opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
@@ -275,7 +275,7 @@ func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in windowI
 	if err != nil {
 		return none, err
 	}
-	if err := windows.ChooseShells(c.Context, api, in.Content, old); err != nil {
+	if err := windows.ApplyDefaults(c.Context, api, in.Content, old); err != nil {
 		return none, err
 	}
 

@@ -10,7 +10,7 @@ import (
 	"fleet/node/spec/bashism"
 )
 
-// ChooseShell is windows.ChooseShells for an association.
+// ChooseShell is windows.ChooseShell for an association.
 func ChooseShell(ctx context.Context, api *client.Client, a *fleet.Association, stored []byte) error {
 	var storedTasks []fleet.WindowTask
 	if old, err := association.Parse(stored); err == nil {

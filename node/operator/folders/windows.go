@@ -55,7 +55,7 @@ func resolveWindow(ctx context.Context, api *client.Client, store commandbuild.S
 	if err != nil {
 		return nil, err
 	}
-	if err := windows.ChooseShells(ctx, api, w, old.Bytes()); err != nil {
+	if err := windows.ApplyDefaults(ctx, api, w, old.Bytes()); err != nil {
 		return nil, err
 	}
 

@@ -59,6 +59,11 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		}
 	}
 
+	// A command that ran everywhere at once had no need to stop, so a new concurrency brings its own default.
+	if r.Concurrency != "" && old.MaxConcurrency == fleet.Unlimited && old.MaxErrors == fleet.Unlimited {
+		old.MaxErrors = DefaultMaxErrors(r.Concurrency)
+	}
+
 	notify, deletionNotes := withoutDeleted(ctx, api, old.Notify)
 	c := Document(old.DocumentName+":"+old.DocumentVersion, parameters, Options{
 		User:          old.RunAs,

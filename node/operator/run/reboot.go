@@ -11,8 +11,10 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/nodeset"
 )
 
 // Defaults of Reboot.
@@ -141,20 +143,17 @@ const (
 	ManagedReboot                    // see Reboot
 )
 
-// rebootCall matches the usual ways to reboot, at the start of a statement. It only selects advice,
-// so it need not understand quoting. It matches "sync && sudo -n /sbin/reboot", but not "echo reboot".
-var rebootCall = lazyregexp.New(`(?im)` + statementStart + wrapperPrograms + programDirectory + rebootProgram + wordEnd)
+// rebootCall matches the usual commands that reboot, such as "sudo -n /sbin/reboot", but not "echo reboot".
+var rebootCall = lazyregexp.New(`(?i)^` + wrapperPrograms + programDirectory + rebootProgram + `($| )`)
 
 // The parts of rebootCall.
 const (
-	statementStart   = `(^|[;&({]|\|\||\b(then|else) )\s*`
 	wrapperPrograms  = `((sudo|nohup|exec) +(-\S+ +)*)*` // each with its options
 	programDirectory = `(/[\w/]*/)?`
-	wordEnd          = `($|[\s;&)])`
 
 	rebootProgram = `(reboot` +
 		`|systemctl +(-\S+ +)*reboot` + // systemctl --force reboot
-		`|shutdown(\.exe)? +([^\s;&|]+ +)*(-r|--reboot|/r)` + // shutdown /t 0 /r
+		`|shutdown(\.exe)? +(\S+ +)*(-r|--reboot|/r)` + // shutdown /t 0 /r
 		`|(tel)?init +6` +
 		`|Restart-Computer)`
 )
@@ -164,7 +163,7 @@ func RebootOf(documentName string, parameters map[string][]string) RebootKind {
 	switch {
 	case document.Reboots(documentName):
 		return ManagedReboot
-	case slices.ContainsFunc(parameters["commands"], rebootCall.MatchString):
+	case calls(parameters, rebootCall.MatchString):
 		return ScriptedReboot
 	}
 	return NoReboot
@@ -173,6 +172,38 @@ func RebootOf(documentName string, parameters map[string][]string) RebootKind {
 // RebootKind classifies a bound command.
 func (c *Command) RebootKind() RebootKind {
 	return RebootOf(c.request.DocumentName, c.request.Parameters)
+}
+
+// checkRebootOfVoters refuses a script that reboots so many voters that the fleet loses its quorum
+// while other hosts have the command. Rate control does not help, because reboot returns at once.
+func (c *Command) checkRebootOfVoters(ctx context.Context, api *client.Client) error {
+	if c.asSSM || len(c.Nodes) < 2 || c.RebootKind() != ScriptedReboot {
+		return nil
+	}
+	all, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{})
+	if err != nil {
+		return err
+	}
+
+	selected := targets.NamesByID(c.Nodes)
+	var rebooted []string
+	voters := 0
+	for _, n := range all {
+		if n.Role != fleet.RoleNameVoter {
+			continue
+		}
+		voters++
+		if name, ok := selected[n.InstanceId]; ok {
+			rebooted = append(rebooted, name)
+		}
+	}
+	if len(rebooted) == 0 || voters-len(rebooted) > voters/2 {
+		return nil
+	}
+
+	names := nodeset.Fold(rebooted)
+	return operator.Usagef("the command would reboot too many voters at once (%s), and the fleet would lose its quorum", names).
+		WithHint("use fleet reboot, which takes one voter at a time and waits for it; or leave them out with --exclude %s", Quote(names))
 }
 
 // Exit codes of a shell that was ended by a shutdown.

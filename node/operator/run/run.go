@@ -39,7 +39,8 @@ type Options struct {
 	DeliverWithin time.Duration
 
 	// Concurrency and MaxErrors are a number of hosts or a percentage. Empty is no
-	// limit, except that patching has SSM's defaults of 50 and 0.
+	// limit, except that a Concurrency implies a MaxErrors of 0, and that patching has SSM's
+	// defaults of 50 and 0.
 	Concurrency, MaxErrors string
 
 	// Notify names the notifications that report the command's end.
@@ -186,11 +187,23 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		}
 	} else {
 		req.MaxConcurrency = cmp.Or(req.MaxConcurrency, fleet.Unlimited)
-		req.MaxErrors = cmp.Or(req.MaxErrors, fleet.Unlimited)
+		req.MaxErrors = cmp.Or(req.MaxErrors, DefaultMaxErrors(req.MaxConcurrency))
+	}
+	if err := c.checkRebootOfVoters(ctx, api); err != nil {
+		return notes, err
 	}
 
 	hosts.Fill(req)
 	return append(notes, c.platformNotes()...), c.CheckSize()
+}
+
+// DefaultMaxErrors returns the MaxErrors for a command with this concurrency. One that runs on a few
+// hosts at a time stops at the first failure, or it would break every host in turn.
+func DefaultMaxErrors(concurrency string) string {
+	if concurrency == "" || concurrency == fleet.Unlimited {
+		return fleet.Unlimited
+	}
+	return "0"
 }
 
 // CheckSize returns a fleet.TooLarge error if a bound command does not fit in a request.

@@ -3,6 +3,7 @@ package run
 import (
 	"cmp"
 	"encoding/base64"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -46,6 +47,9 @@ func Shell(s Script, o Options) (*Command, error) {
 	if s.Input != nil || len(s.Args) > 0 {
 		if shell == PowerShell {
 			return nil, operator.Usagef("PowerShell scripts take no input or arguments")
+		}
+		if typed := bashism.Typed(s.Text); typed != s.Text { // the wrapper starts bash itself
+			s.Text, shell = typed, Bash
 		}
 		var err error
 		if lines, err = wrapScript(s.Text, shell, s.Args, s.Input); err != nil {
@@ -119,6 +123,16 @@ func wrapScript(script, shell string, args []string, input []byte) ([]string, er
 		"END",
 		"exec " + run + ` <"$0.in"`,
 	}, nil
+}
+
+// calls reports whether the script in a command's parameters has a simple command that matches.
+func calls(parameters map[string][]string, matches func(command string) bool) bool {
+	lines := parameters["commands"]
+	if len(lines) > 1 && strings.HasPrefix(lines[0], wrapperPrefix) {
+		lines = lines[1:2]
+	}
+	script := bashism.Typed(strings.Join(lines, "\n"))
+	return slices.ContainsFunc(bashism.Commands(script), matches)
 }
 
 // Quote quotes w as a single literal shell word.

@@ -1,15 +1,11 @@
 package run
 
-import (
-	"slices"
-
-	"fleet/node/lib/lazyregexp"
-)
+import "fleet/node/lib/lazyregexp"
 
 // uninstallCall is like rebootCall, for "fleet uninstall".
-var uninstallCall = lazyregexp.New(`(?im)` + statementStart + wrapperPrograms + programDirectory + `fleet +uninstall` + wordEnd)
+var uninstallCall = lazyregexp.New(`^` + wrapperPrograms + programDirectory + `fleet +uninstall($| )`)
 
 // Uninstalls reports whether a bound command removes the agent that would report its result.
 func (c *Command) Uninstalls() bool {
-	return slices.ContainsFunc(c.request.Parameters["commands"], uninstallCall.MatchString)
+	return calls(c.request.Parameters, uninstallCall.MatchString)
 }

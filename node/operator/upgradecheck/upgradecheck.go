@@ -16,12 +16,15 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// A Report is the result of Run. Nothing will stop only if all of its lists are empty.
+// A Report is the result of Run. Nothing will stop only if Stops and NotChecked are empty.
 type Report struct {
 	Stops []Stop `json:"Stops,omitempty"`
 
 	// Changes lists the work that will have another effect.
 	Changes []Stop `json:"Changes,omitempty"`
+
+	// Unsafe lists the work that keeps a setting that new work no longer gets by default.
+	Unsafe []Stop `json:"Unsafe,omitempty"`
 
 	// Each Message names the work that was not checked, followed by a colon and the reason.
 	NotChecked []fleet.Warning `json:"NotChecked,omitempty"`
@@ -43,7 +46,7 @@ type rule struct {
 }
 
 // rules has the rules of the levels above entry.MinLevel, because no upgrade starts below that.
-var rules []rule
+var rules = []rule{{entry.Level9, checkRollingTasks}}
 
 // allWork is the subject of a gap that is not about one definition.
 const allWork = "standing work"

@@ -165,15 +165,15 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
 }
 
 /** Returns the placeholders of the rate control fields. */
-function defaultRates(action: Action, inWindow?: boolean) {
+function defaultRates(action: Action, inWindow: boolean | undefined, rolling: boolean) {
   if (action === "Install") return { canaries: "1", concurrency: "10%", errors: "0" };
   if (!inWindow) return { canaries: "1", concurrency: "10%", errors: "10%" };
   if (action === "Scan") return { canaries: "0", concurrency: "50", errors: "None" };
-  return { canaries: "0", concurrency: "All", errors: "None" };
+  return { canaries: "0", concurrency: "All", errors: rolling ? "0" : "None" };
 }
 
 function RateFields({ task, action, inWindow }: { task: Part; action: Action; inWindow?: boolean }) {
-  const defaults = defaultRates(action, inWindow);
+  const defaults = defaultRates(action, inWindow, Boolean(text(task, "MaxConcurrency").value));
   return (
     <div class="fields">
       {action !== "Runbook" && (

@@ -146,7 +146,12 @@ export function Run(_: { path: string[] }) {
           <Input label="Account" {...input("User")} placeholder="root" />
           {isScript && <Input label="Timeout" {...input("Timeout")} placeholder="1h" help="On each host, 5s to 48h" />}
           <Input label="Hosts at a time" {...input("Concurrency")} help="Such as 10 or 25%" />
-          <Input label="Error limit" {...input("MaxErrors")} help="0 stops at the first failure" />
+          <Input
+            label="Error limit"
+            {...input("MaxErrors")}
+            placeholder={form.Concurrency ? "0" : "None"}
+            help="0 stops at the first failure"
+          />
           <Input label="Comment" {...input("Comment")} help="Up to 100 characters" />
         </div>
       </Card>

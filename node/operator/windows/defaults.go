@@ -3,6 +3,7 @@ package windows
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -11,15 +12,21 @@ import (
 	"fleet/node/spec/window"
 )
 
-// ChooseShells makes the new scripts of a window run with bash if they use its syntax. stored is
+// ApplyDefaults gives the new tasks of a window what "fleet run" would: bash for its syntax, and a
+// stop at the first failure if the concurrency is limited. Stored tasks keep their meaning. stored is
 // the content of the window's newest version, or empty.
-func ChooseShells(ctx context.Context, api *client.Client, w *fleet.Window, stored []byte) (err error) {
+func ApplyDefaults(ctx context.Context, api *client.Client, w *fleet.Window, stored []byte) (err error) {
 	var storedTasks []fleet.WindowTask
 	if old, err := window.Parse(stored); err == nil {
 		storedTasks = old.Tasks
 	}
 
 	for i, task := range w.Tasks {
+		storedSo := func(old fleet.WindowTask) bool { return old.Name == task.Name && RollsPastFailures(old) }
+		if RollsPastFailures(task) && !slices.ContainsFunc(storedTasks, storedSo) {
+			task.MaxErrors = run.DefaultMaxErrors(task.MaxConcurrency)
+		}
+
 		w.Tasks[i], err = ChooseShell(ctx, api, task, storedTasks)
 		if err != nil {
 			return err
@@ -28,7 +35,14 @@ func ChooseShells(ctx context.Context, api *client.Client, w *fleet.Window, stor
 	return nil
 }
 
-// ChooseShell is ChooseShells for one task.
+// RollsPastFailures reports whether a task limits its concurrency, and continues after failures only
+// because it has no MaxErrors. Without one, patch installations and runbooks stop, and scans do no harm.
+func RollsPastFailures(task fleet.WindowTask) bool {
+	isCommand := task.Patch == "" && task.Runbook == ""
+	return isCommand && task.MaxErrors == "" && run.DefaultMaxErrors(task.MaxConcurrency) != fleet.Unlimited
+}
+
+// ChooseShell makes the new scripts of a task run with bash if they use its syntax.
 func ChooseShell(ctx context.Context, api *client.Client, task fleet.WindowTask, stored []fleet.WindowTask) (fleet.WindowTask, error) {
 	// A script is switched to bash by lines that are added at its start.
 	switched := bashism.SwitchTask(task, stored)
