@@ -17,8 +17,6 @@ import (
 
 // line is a parsed command line: the command, its flags and its arguments.
 type line struct {
-	warnings []string // see checkSeparateValue
-
 	path  []*cli.Command // the command and its subcommands, such as node and ls
 	flags []string       // each as --name or --name=value, with its long name
 	rest  []string       // the arguments

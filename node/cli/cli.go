@@ -141,6 +141,7 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) int {
 
 func invoke(ctx context.Context, env *cmdenv.Env, args []string) error {
 	words := args[min(1, len(args)):] // without the program name
+	env.Args = words
 	tree := commandsFor(env, words)
 
 	env.Notes(dashNotes(args))
@@ -157,7 +158,7 @@ func invoke(ctx context.Context, env *cmdenv.Env, args []string) error {
 	if err := line.checkRun(env.In); err != nil {
 		return err
 	}
-	if err := checkEmptyValues(env, line); err != nil {
+	if err := line.checkEmptyValues(); err != nil {
 		return err
 	}
 	if err := expandShortIDs(ctx, env, line); err != nil {

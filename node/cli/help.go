@@ -172,7 +172,7 @@ func writeCommandHelp(w io.Writer, l *line) {
 // flagHelp returns the syntax and the explanation of a command's flag.
 func flagHelp(command string, flag cli.Flag) [2]string {
 	row := cmdenv.FlagRow(flag)
-	if ruleFor(emptyClears, command, flag.Names()[0]) {
+	if emptyClears[command+" --"+flag.Names()[0]] {
 		row[1] += `; "" clears it`
 	}
 	return row

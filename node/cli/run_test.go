@@ -31,10 +31,8 @@ func TestRunPassesInputIntact(t *testing.T) {
 
 	// Arguments.
 	answer(`\[/a/my dir\]\[\]\[x\]`, "run", "--all", "--", "printf", "[%s]", "/a/my dir", "", "x")
-	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&&", "echo", "b")
-	answer(`a\n  b`, "run", "--all", "--", "echo", "a", "&& echo b")
-	answer(fmt.Sprint("/ ", os.Geteuid()), "run", "--all", "--", "echo", "/", "$(id -u)")
-	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
+	answer(`a\n  b`, "run", "--all", "--args", "join", "--", "echo", "a", "&&", "echo", "b")
+	answer(fmt.Sprint("/ ", os.Geteuid()), "run", "--all", "--", "echo / $(id -u)")
 
 	// Arbitrary bytes on stdin.
 	input := make([]byte, remoterun.MaxInput)

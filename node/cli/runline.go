@@ -3,12 +3,11 @@ package cli
 // "fleet run" takes its hosts from its first argument or from flags, which determines where the
 // remote command starts. This file has the parts of the parser that tell these forms apart:
 //
-//	fleet run web1 -- uname -r        after a hosts argument, the command requires "--"
-//	fleet run --all uname -r          after a flag, it starts at the first argument
+//	fleet run web1 uname -r           after a hosts argument, the command starts at the next argument
+//	fleet run --all uname -r          after a flag, it starts at the first
 //	fleet run web1 --document NAME    there is no remote command
 
 import (
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -23,13 +22,13 @@ import (
 func runsDocument(flags, rest []string) bool {
 	isDocumentFlag := func(arg string) bool {
 		name, _, _ := strings.Cut(arg, "=")
-		return name == "--document" || name == "-d"
+		return name == "--document"
 	}
 	if slices.ContainsFunc(flags, isDocumentFlag) {
 		return true
 	}
 
-	// If there is a remote command, a later -d may belong to it, as in: fleet run --all ls -d.
+	// If there is a remote command, a later --document belongs to it.
 	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, cmdenv.IsSelectionFlag) {
 		return false
 	}
@@ -63,15 +62,14 @@ func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 
 	switch {
 	case l.hosts != "" && dashes: // fleet run web1 web2 -- uptime
-		return false, cmdenv.Usagef("%s %s: separate hosts with a comma", l.hosts, word).
-			WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
+		return false, cmdenv.Usagef("ambiguous argument %s before --", word).
+			WithHint("if it is a host, use %s,%s; if it starts the command, put -- before it", l.hosts, word)
 	case l.hosts != "": // fleet run web1 uptime
-		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
-		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
-			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
-		}
-		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
+		return false, nil
 	case !slices.ContainsFunc(l.flags, cmdenv.IsSelectionFlag): // fleet run web1
+		if strings.TrimSpace(word) == "" {
+			return false, cmdenv.Usagef("the list of hosts is empty").WithHint("check for an unset shell variable")
+		}
 		if userAndHosts().MatchString(word) {
 			return false, cmdenv.Usagef("fleet run does not take USER@HOST").WithHint("instead of %s, use HOST --user USER", word)
 		}
@@ -94,7 +92,7 @@ func (l *line) checkRun(stdin io.Reader) error {
 	suppliesCommand := func(flag string) bool {
 		return strings.HasPrefix(flag, "--script=") || strings.HasPrefix(flag, "--document=")
 	}
-	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, suppliesCommand) {
+	if l.hosts == "" || l.dashes || len(l.rest) > 0 || slices.ContainsFunc(l.flags, suppliesCommand) {
 		return nil
 	}
 	if cmdenv.IsRedirected(stdin) { // it holds the script

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -57,7 +58,7 @@ import (
 // and the variables DEV (the shared fleet's directory), DOCS (the manual), PORT (a free port)
 // and FLEET_* for that fleet. SCAP is a small data stream. The condition [console] holds if the
 // web console was built. [debian] holds on a numbered Debian release, whose number is in DEBIAN.
-// [apt] holds if apthost can run, and [gpg] if aptsign can.
+// [apt] holds if apthost can run, [gpg] if aptsign can, and [sudo] if sudo needs no password.
 
 const scriptDir = "testdata/script"
 
@@ -218,6 +219,8 @@ func runScripts(t *testing.T, files []string) {
 				return hasTools(aptPrograms...)
 			case "gpg":
 				return hasTools(gpgPrograms...)
+			case "sudo":
+				return exec.Command("sudo", "-n", "true").Run() == nil, nil
 			case "debian":
 				return debianRelease() != "", nil
 			case "console":

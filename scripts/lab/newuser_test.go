@@ -153,22 +153,22 @@ func (u *newUser) enroll() {
 	u.do("fleet node ls", 0, "host4 .*Online")
 }
 
-// runQuotedCommands checks on a host what each reading of a command has done.
+// runQuotedCommands checks on a host that quoted words arrive unchanged.
 func (u *newUser) runQuotedCommands() {
-	const config, choice = "'debug' => false\n", "Run which? [1]"
+	const config = "'debug' => false\n"
 	h := u.hosts[3]
 	h.Sh("mkdir /srv/site /srv/site/Tom '/srv/site/Tom & Jerry'").OK()
 	h.WriteFile("/srv/site/config.php", config)
 
-	u.do("fleet run host4 -- grep '=>' /srv/site/config.php", 0, "overwrites /srv/site/config.php .*'debug' => false", answer{choice, ""})
+	u.do("fleet run host4 -- grep '=>' /srv/site/config.php", 0, "'debug' => false")
 	if got := h.ReadFile("/srv/site/config.php"); got != config {
 		u.t.Errorf("grep changed the file to %q", got)
 	}
-	u.do(`fleet run host4 --workdir /srv/site -- rmdir "Tom & Jerry"`, 0, "also runs Jerry", answer{choice, "1"})
-	u.do("fleet run host4 --workdir /srv/site -- echo 'disk > 90%'", 0, `overwrites 90% .*\[1\] .*disk > 90%`, answer{choice, ""})
-	u.do("fleet run host4 -- awk '{print $3}' /srv/site/config.php", 0, `\[1\] .*false`, answer{choice, ""})
-	u.do("fleet run host4 -- grep -cE 'debug|trace' /srv/site/config.php", 0, `\[1\] .*\b1\b`, answer{choice, ""})
-	u.do("fleet run host4 -- ls /srv/site '|' wc -l", 0, `\[1\] 2 .*\b2\b`, answer{choice, "2"})
+	u.do(`fleet run host4 --workdir /srv/site -- rmdir "Tom & Jerry"`, 0, "1 Success of 1")
+	u.do("fleet run host4 --workdir /srv/site -- echo 'disk > 90%'", 0, `disk > 90% .*1 Success`)
+	u.do("fleet run host4 -- awk '{print $3}' /srv/site/config.php", 0, `false .*1 Success`)
+	u.do("echo trace | fleet run host4 --stdin -- grep -cE 'debug|trace'", 0, `1 Success`)
+	u.do("fleet run host4 -- ls /srv/site '|' wc -l", 64, `fleet run host4 -- 'ls /srv/site \| wc -l'`)
 	if got := h.Sh("LC_ALL=C ls /srv/site").OK().Stdout; got != "Tom\nconfig.php\n" {
 		u.t.Errorf("the directory has %q, want only Tom and config.php", got)
 	}

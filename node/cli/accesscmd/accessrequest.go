@@ -91,7 +91,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 		return t, cmdenv.Usagef("--until is required").WithHint("for example --until 2h")
 	case t.Duration < time.Second || t.Duration > entry.MaxLeaseLife:
 		return t, cmdenv.Usagef("invalid --until %s: expected 1s to %s", cmdenv.Opt.Until.Get(c), display.Short(entry.MaxLeaseLife))
-	case opt.New.IsSet(c) && (opt.New.Get(c) == "" || opt.New.Get(c) == "-"):
+	case opt.New.Get(c) == "-":
 		return t, cmdenv.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
 

@@ -73,8 +73,6 @@ func checkRoleFlags(c *cli.Context) error {
 		return cmdenv.Usagef("--no-approvers cannot be used with --%s", approverSources[0])
 	case opt.File.IsSet(c) && len(limits) > 0:
 		return cmdenv.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
-	case opt.MaxDuration.IsSet(c) && strings.TrimSpace(opt.MaxDuration.Get(c)) == "":
-		return cmdenv.Usagef("--max-duration is empty").WithHint("use a duration such as 2h, or none")
 	case opt.May.IsSet(c) && opt.Refresh.Get(c):
 		return cmdenv.Usagef("--refresh cannot be used with --may, which always pins the current versions")
 	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && !limitsCommands:

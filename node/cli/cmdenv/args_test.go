@@ -1,32 +1,34 @@
 package cmdenv
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	"mvdan.cc/sh/v3/shell"
 
 	"fleet/node/operator/run"
 )
 
-func FuzzGuessLine(f *testing.F) {
-	f.Add("true\x00&&\x00uname -s")
-	f.Add("for i in 1;\x00do echo é\x00; done")
-	f.Fuzz(func(t *testing.T, text string) {
-		words := strings.Split(text, "\x00")
-		unquoted := func(s string) string { return strings.ReplaceAll(s, "'", "") }
-		if got := guessLine(words, true); unquoted(got) != unquoted(strings.Join(words, " ")) {
-			t.Errorf("%q became %q: more than quotes changed", words, got)
+// Words that are accepted without --args reach a shell unchanged.
+func FuzzCommandLine(f *testing.F) {
+	for _, seed := range []string{"-c\x00cd /a && rm *", "a b\x00\x00^root$", "a (1)\x00{}", "&&", "it's"} {
+		f.Add(seed, true)
+		f.Add(seed, false)
+	}
+	f.Fuzz(func(t *testing.T, text string, terminal bool) {
+		if strings.Contains(text, "\r") {
+			t.Skip("the parser that serves as the shell drops a CR")
 		}
-	})
-}
 
-func FuzzQuoteCode(f *testing.F) {
-	f.Add("sh\x00-c\x00cd /a && rm *")
-	f.Fuzz(func(t *testing.T, text string) {
-		words := strings.Split(text, "\x00")
-		for i, got := range quoteCode(words, run.Auto) {
-			if got != words[i] && got != run.Quote(words[i]) {
-				t.Errorf("%q became %q", words[i], got)
-			}
+		words := strings.Split("program\x00"+text, "\x00")
+		env := &Env{InTTY: terminal}
+		line, _, err := env.CommandLine(words, ArgsAuto, run.Sh)
+		if err != nil {
+			return
+		}
+		if got, err := shell.Fields(line, nil); err != nil || !slices.Equal(got, words) {
+			t.Errorf("%q became %q, which is %q (%v)", words, line, got, err)
 		}
 	})
 }

@@ -39,6 +39,8 @@ const (
 
 // Env holds the I/O and system dependencies of one invocation, so that tests can replace them.
 type Env struct {
+	Args []string // the command line, without the program
+
 	In       io.Reader
 	Out, Err io.Writer
 

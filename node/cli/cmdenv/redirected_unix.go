@@ -3,34 +3,35 @@
 package cmdenv
 
 import (
-	"io"
+	"errors"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// HasPendingInput reports whether in has unread data, without consuming any.
-func HasPendingInput(in io.Reader) bool {
-	f, ok := in.(*os.File)
-	if !ok {
-		return false
+// endsWithin reports whether a pipe or socket ends in time, without delivering any data.
+func endsWithin(pipe *os.File, wait time.Duration) bool {
+	deadline := time.Now().Add(wait)
+	for {
+		polled := []unix.PollFd{{Fd: int32(pipe.Fd()), Events: unix.POLLIN}}
+		ready, err := unix.Poll(polled, int(max(0, time.Until(deadline).Milliseconds())))
+		if errors.Is(err, unix.EINTR) {
+			continue
+		}
+		if err != nil || ready == 0 {
+			return false
+		}
+
+		// A read would return at once, either with data or at the end.
+		waiting, err := unix.IoctlGetInt(int(pipe.Fd()), bytesWaiting)
+		return err == nil && waiting == 0
 	}
-	info, err := f.Stat()
-	switch {
-	case err != nil || info.Mode()&os.ModeCharDevice != 0: // a terminal, /dev/null
-		return false
-	case info.Mode().IsRegular():
-		at, err := f.Seek(0, io.SeekCurrent)
-		return err == nil && at < info.Size()
-	}
-	polled := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
-	n, err := unix.Poll(polled, 0)
-	return err == nil && n == 1 && polled[0].Revents&unix.POLLIN != 0
 }
 
-// IsForegroundJob reports whether a shell on the terminal runs this process as a job of its own.
+// isForegroundJob reports whether a shell on the terminal runs this process as a job of its own.
 // An interactive shell does that for a typed line, whereas a script shares its process group.
-func IsForegroundJob(terminal *os.File) bool {
+func isForegroundJob(terminal *os.File) bool {
 	group := unix.Getpgrp()
 	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
 	if err != nil || foreground != group {

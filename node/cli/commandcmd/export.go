@@ -73,8 +73,6 @@ func export(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.UnknownValue("--format", form, "json", "csv", "dir")
 	case form == cmdenv.FormDir && path == "-":
 		return cmdenv.Usagef("cannot write a directory to stdout").WithHint("use -o json or -o csv")
-	case path == "":
-		return cmdenv.Usagef("the FILE argument is empty")
 	}
 	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")

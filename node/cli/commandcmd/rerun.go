@@ -38,7 +38,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			opt.Failed.Define("run only on hosts that finished without success"),
 			cmdenv.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
 			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
-		}, remoterun.RateControlFlags("as before"), sendFlags(), remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, remoterun.RateControlFlags("as before", "as before, or 0 with --concurrency"), sendFlags(), remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.OneArg, rerun)
 }
 

@@ -22,19 +22,18 @@ func RunCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "run",
 		Category:  cmdenv.CategoryDaily,
-		ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...",
+		ArgsUsage: "[SET] [FLAGS] [--] COMMAND...",
 		Usage:     "run a command on hosts and show the results",
-		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.
-If flags select the hosts, it may also start at the first word that is not a flag.
-All later words, including flags, belong to the command.
+		Description: `Runs a command on the selected hosts, as root by default. The command starts after --,
+or at the first word after the hosts that is not a flag. All later words, including
+flags, belong to the command.
 
-A single quoted word is a script for each host's shell. If there are several words
-and one has spaces or shell syntax, choose a mode: --args exact passes each word
-unchanged, and --args join joins them for the shell, as ssh does. Without a mode,
-fleet guesses and prints on stderr what the hosts will run.
+A single word is a script for each host's shell, so quote the whole command to use
+pipes and patterns. Several words arrive unchanged. If one is only a shell operator,
+or has shell syntax when there is no terminal, choose with --args exact or --args join.
 
 Without a command, the script is read from --script (its arguments follow --) or from
-redirected stdin. The command gets no input unless you pass --stdin.
+redirected stdin. Any other redirected stdin requires --stdin.
 
 Select hosts with --all, --node, --target or --label, and remove some with --exclude.
 --node takes names, IDs and ClusterShell node sets: web[01-20], web[1-9/2],
@@ -55,10 +54,9 @@ The script gets a minimal environment (PATH, HOME, LANG and variables that ident
 the command and host) plus --env values, passed unchanged. These are stored with the
 command, where other operators can read them: do not use them for secrets.
 
---concurrency limits how many hosts run at a time. All hosts accept the command and
-wait; one starts first, then two more for each that starts, up to the limit. A host
-that goes offline keeps its concurrency slot until its timeout. Once --max-errors is
-exceeded, running hosts finish and the rest end as Terminated.
+--concurrency limits how many hosts run at a time, and stops at the first failure unless
+you pass --max-errors. Running hosts then finish, and the rest end as Terminated. A host
+that goes offline keeps its concurrency slot until its timeout.
 
 --request ROLE sends the command to the approvers of one of your roles. It runs on the
 hosts selected now once they agree, even if you have detached; offline hosts are skipped
@@ -72,7 +70,7 @@ Examples:
   fleet run 'web[01-20]!web07' -- systemctl is-active nginx
   fleet run --label env=prod --label role=web,api --diff -- cat /etc/resolv.conf
   fleet run --node web1,web2 --timeout 10m -- 'apt-get update && apt-get -y upgrade'
-  fleet run web1 --args exact -- rmdir '/tmp/Tom & Jerry'
+  fleet run web1 grep -n 'worker processes' /etc/app.conf
   fleet run --label role=web --concurrency 10% --max-errors 2 -- apt-get -y upgrade
   fleet run --all --exclude db1 --env "WHO=$USER" --script ./check.sh -- --verbose
   fleet run 'web*' --stdin -- tee /etc/motd < motd
@@ -95,7 +93,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 		},
 			cmdenv.ArgsFlag(),
 			remoterun.DocumentFlags(),
-			remoterun.RateControlFlags("all"),
+			remoterun.RateControlFlags("all", "0 with --concurrency"),
 			sendFlags(),
 			remoterun.RolloutFlags(),
 			remoterun.RequestRoleFlags(),
@@ -148,6 +146,9 @@ func runOnHosts(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := remoterun.CheckUnsentInput(env, c); err != nil {
+		return err
+	}
 
 	api, err := env.Connect(c)
 	if err != nil {
@@ -159,33 +160,11 @@ func runOnHosts(env *cmdenv.Env, c *cli.Context) error {
 	if err := bindCommand(env, c, api, command, selector); err != nil {
 		return err
 	}
-	if noted := noteUnsentInput(env, c); !noted {
-		// Check again when the command ends, because a slow producer may write later. Waiting
-		// for it now would hang on a pipe that stays idle.
-		defer noteUnsentInput(env, c)
-	}
 
 	if role != "" && !cmdenv.Opt.DryRun.Get(c) {
 		return remoterun.RequestRun(env, c, api, command, role, reason)
 	}
 	return remoterun.Launch(env, c, api, command)
-}
-
-// noteUnsentInput tells the user if the hosts do not get the input, and reports whether it did.
-func noteUnsentInput(env *cmdenv.Env, c *cli.Context) bool {
-	requested := remoterun.Opt.Stdin.Get(c)
-	unread := !requested && cmdenv.HasPendingInput(env.In)
-	isDocument := remoterun.Opt.Document.Get(c) != ""
-
-	switch {
-	case isDocument && (requested || unread):
-		env.Notes([]string{"stdin was not sent to the hosts; a document gets only its parameters"})
-	case unread:
-		env.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
-	default:
-		return false
-	}
-	return true
 }
 
 // bindCommand resolves a command's document and its hosts, and prints the notes about them.

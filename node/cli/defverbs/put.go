@@ -12,7 +12,6 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -103,14 +102,8 @@ type FlagGroup struct {
 	met      bool
 }
 
-// CheckTaskFlags rejects empty flags, and flags that would have no effect.
+// CheckTaskFlags rejects flags that would have no effect.
 func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
-	for _, name := range flagdef.Names(Opt.Schedule, remoterun.Opt.Canary, remoterun.Opt.Document, remoterun.Opt.Script, Opt.Runbook, Opt.Each) {
-		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
-			return cmdenv.Usagef("--%s is empty", name)
-		}
-	}
-
 	for _, group := range groups {
 		for _, name := range group.flags {
 			if c.IsSet(name) && !group.met {

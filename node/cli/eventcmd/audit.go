@@ -6,7 +6,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator/audit"
 )
@@ -123,11 +122,5 @@ func auditFilterFlags() []cli.Flag {
 }
 
 func auditPeriod(c *cli.Context, now time.Time) (fleet.AuditPeriod, error) {
-	for _, flag := range flagdef.Names(opt.Since, cmdenv.Opt.Until) {
-		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
-			_, err := cmdenv.ParseWhen(flag, "", now, false)
-			return fleet.AuditPeriod{}, err
-		}
-	}
 	return audit.ParsePeriod(opt.Since.Get(c), cmdenv.Opt.Until.Get(c), now)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -172,16 +171,6 @@ func parseNotificationFile(content []byte) (in defverbs.PutInput[fleet.Notificat
 }
 
 func checkNotificationFlags(c *cli.Context) error {
-	for _, f := range notificationFlags() {
-		text, ok := f.(*cli.StringFlag)
-		if !ok || text.Name == "description" {
-			continue
-		}
-		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
-			return cmdenv.Usagef("--%s is empty", text.Name)
-		}
-	}
-
 	sinks := flagdef.Names(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3)
 	sinks = slices.DeleteFunc(sinks, func(name string) bool { return !c.IsSet(name) })
 	switch {

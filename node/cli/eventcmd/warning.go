@@ -118,9 +118,6 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 	if err := warning.CheckSilence(s, env.Now()); err != nil {
 		return err
 	}
-	if c.NArg() > 1 && s.Subject == "" {
-		return cmdenv.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
-	}
 
 	return env.WithClient(c, func(api *client.Client) error {
 		if err := ops.SilenceWarning.Call(c.Context, api, s, nil); err != nil {

@@ -162,18 +162,8 @@ func parseProviderFile(content []byte) (in defverbs.PutInput[fleet.IdentityProvi
 	return in, err
 }
 
-// checkProviderFlags rejects empty values, and requires the flags of exactly one protocol.
+// checkProviderFlags requires the flags of exactly one protocol.
 func checkProviderFlags(c *cli.Context) error {
-	for _, f := range providerFlags() {
-		text, ok := f.(*cli.StringFlag)
-		if !ok || text.Name == "description" {
-			continue
-		}
-		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
-			return cmdenv.Usagef("--%s is empty", text.Name)
-		}
-	}
-
 	if opt.Issuer.IsSet(c) == opt.LDAP.IsSet(c) {
 		return cmdenv.Usagef("specify either --issuer or --ldap").
 			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")

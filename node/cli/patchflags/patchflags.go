@@ -4,7 +4,6 @@ package patchflags
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"time"
 
@@ -64,8 +63,6 @@ func ReadOptions(c *cli.Context) (o patching.Options, err error) {
 		err = cmdenv.Usagef("invalid --timeout %s: expected 1m to 48h", cmdenv.Opt.Timeout.Get(c))
 	case Opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
 		err = cmdenv.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
-	case Opt.Snapshot.IsSet(c) && o.Snapshot == "":
-		err = cmdenv.Usagef("--snapshot is empty")
 	case Opt.Snapshot.IsSet(c) && Opt.Via.IsSet(c):
 		err = cmdenv.Usagef("--snapshot cannot be used with --via")
 	case Opt.Only.IsSet(c) && Opt.Like.IsSet(c):
@@ -81,11 +78,7 @@ func readHostSets(c *cli.Context, f flagdef.List) ([]string, error) {
 	if !f.IsSet(c) {
 		return nil, nil
 	}
-	sets := c.StringSlice(f.Name)
-	if slices.ContainsFunc(sets, func(set string) bool { return strings.TrimSpace(set) == "" }) {
-		return nil, cmdenv.Usagef("--%s is empty", f.Name)
-	}
-	return cmdenv.HostSets(sets)
+	return cmdenv.HostSets(f.Get(c))
 }
 
 const maxHook = 32 << 10 // maximum size of each hook script, in bytes
@@ -93,10 +86,7 @@ const maxHook = 32 << 10 // maximum size of each hook script, in bytes
 // ReadHook reads the lines of the hook script named by flag f, to send with the command.
 func ReadHook(c *cli.Context, f flagdef.String) ([]string, error) {
 	flag, path := f.Name, f.Get(c)
-
-	// An empty path means no script, except that --health "" is an error.
-	required := f == Opt.Health && f.IsSet(c)
-	if path == "" && !required {
+	if path == "" {
 		return nil, nil
 	}
 

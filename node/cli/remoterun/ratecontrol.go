@@ -9,12 +9,11 @@ import (
 	"fleet/node/operator/run"
 )
 
-// RateControlFlags returns --concurrency and --max-errors. defaultText describes their default
-// in the help.
-func RateControlFlags(defaultText string) []cli.Flag {
+// RateControlFlags returns --concurrency and --max-errors, with their defaults for the help.
+func RateControlFlags(concurrency, maxErrors string) []cli.Flag {
 	return []cli.Flag{
-		Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default " + defaultText + ")"),
-		Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + defaultText + ")"),
+		Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default " + concurrency + ")"),
+		Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed; 0 stops at the first failure (default " + maxErrors + ")"),
 	}
 }
 

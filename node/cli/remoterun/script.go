@@ -64,13 +64,7 @@ func readFromChosenSource(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
 
 	// The words are the script, so it has no arguments.
 	text, shell, err := env.CommandLine(words, mode, Opt.Shell.Get(c))
-	if err != nil {
-		return run.Script{}, err
-	}
-	if err := checkUnsentInput(env, c, cmdenv.InputConsumer(text)); err != nil {
-		return run.Script{}, err
-	}
-	return run.Script{Text: text, Shell: shell}, nil
+	return run.Script{Text: text, Shell: shell}, err
 }
 
 // noteLocalScript tells a user at a terminal that a program such as ./check.sh is not sent to the hosts.
@@ -89,17 +83,7 @@ func scriptFromFile(env *cmdenv.Env, c *cli.Context, path, source string, args [
 		return run.Script{}, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	text, err := readNonEmptyScript(env, path, source)
-	if err != nil {
-		return run.Script{}, err
-	}
-
-	shell := Opt.Shell.Get(c)
-	if !namesStdin(path) {
-		if err := checkUnsentInput(env, c, scriptFileConsumer(env, text, shell)); err != nil {
-			return run.Script{}, err
-		}
-	}
-	return run.Script{Text: text, Shell: shell, Args: args}, nil
+	return run.Script{Text: text, Shell: Opt.Shell.Get(c), Args: args}, err
 }
 
 func namesStdin(path string) bool {

@@ -1,71 +1,47 @@
 package remoterun
 
 import (
-	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/operator/run"
 )
 
-// ssh forwards stdin, and fleet run does so only with --stdin. It cannot refuse all other input,
-// because that may feed the caller's own loop, as in: while read host; do ...; done <hosts.
-
-// strictStdin is the variable with which a script opts in to refusing all unsent input.
-const strictStdin = "FLEET_STRICT_STDIN"
-
-// shellShebang matches the first line of a shell script.
-var shellShebang = cmdenv.OnFirstUse(`^#!.*\b(a|ba|da|k|z)?sh\b`)
-
-// checkUnsentInput stops a command that would get its redirected input with ssh, and may do harm
-// without it. consumer is the program that is known to need the input, if any.
-func checkUnsentInput(env *cmdenv.Env, c *cli.Context, consumer string) error {
-	offersStdin := cmdenv.FlagOf(c.Command, "stdin") != nil // stored work has no input
-	mayHaveInput := cmdenv.IsRedirected(env.In) && !cmdenv.IsEmptyFile(env.In)
-	if !offersStdin || Opt.Stdin.Get(c) || !mayHaveInput {
+// CheckUnsentInput refuses a command whose stdin has input that the hosts would not get. ssh forwards
+// that input, and a program that stores it would write an empty file. fleet cannot send it unasked,
+// because it may feed the caller's loop, as in: while read host; do ...; done <hosts.
+func CheckUnsentInput(env *cmdenv.Env, c *cli.Context) error {
+	isDocument := Opt.Document.IsSet(c)
+	if isDocument && Opt.Stdin.Get(c) {
+		return cmdenv.Usagef("--stdin cannot be used with --document").WithHint(documentInputHint)
+	}
+	if Opt.Stdin.IsSet(c) || readsStdin(c) || !cmdenv.HasInput(env.In) {
 		return nil
 	}
 
-	if consumer != "" || env.Getenv(strictStdin) == "1" {
-		return cmdenv.Usagef("%s would get no input, because stdin is only sent with --stdin", cmp.Or(consumer, "the command")).
-			WithHint("add --stdin for up to 96 KiB, use fleet exec for more, or add </dev/null to run it without input")
+	const withoutInput = "to run without input, add </dev/null or --stdin=false"
+	if isDocument {
+		return cmdenv.Usagef("stdin is redirected, but a document gets no input").WithHint(documentInputHint + "; " + withoutInput)
 	}
-
-	if cmdenv.Opt.Yes.Get(c) || cmdenv.Opt.DryRun.Get(c) {
-		return nil
-	}
-	return confirmIfTyped(env)
+	return cmdenv.Usagef("stdin is redirected, but the hosts get it only with --stdin").
+		WithHint("add --stdin to send up to 96 KiB, or use fleet exec; " + withoutInput)
 }
 
-// confirmIfTyped asks a person who has redirected the input of this very command at a prompt.
-func confirmIfTyped(env *cmdenv.Env) error {
-	if env.OpenTerminal == nil || cmdenv.IsPartlyRead(env.In) {
-		return nil
-	}
-	in, out, err := env.OpenTerminal()
-	if err != nil {
-		return nil //nolint:nilerr // without a terminal, there is nobody to ask
-	}
-	defer in.Close()
-	defer out.Close()
+const documentInputHint = "to pass stdin as a parameter, use --param-from KEY=/dev/stdin"
 
-	if !cmdenv.IsForegroundJob(in) {
-		return nil
+// readsStdin reports whether fleet itself reads stdin, as the script or as the file of a flag.
+func readsStdin(c *cli.Context) bool {
+	files := slices.Concat([]string{Opt.Script.Get(c), Opt.ParamFile.Get(c)}, Opt.ParamFrom.Get(c),
+		cmdenv.Opt.Node.Get(c), cmdenv.Opt.Exclude.Get(c))
+	for _, value := range files {
+		if namesStdin(value[strings.LastIndexAny(value, "=@")+1:]) { // also KEY=FILE and @FILE
+			return true
+		}
 	}
-	terminal := &cmdenv.Env{In: in, InTTY: true, Err: out}
-	return terminal.Confirm("stdin is only sent with --stdin. Run the command without input?")
-}
 
-// scriptFileConsumer returns the program in a script file that needs the waiting input, or "".
-//
-// Unlike a typed line, a file often has branches that it does not take. So an idle pipe does not
-// count as input, and a prompt does not count as a need for it.
-func scriptFileConsumer(env *cmdenv.Env, text, shell string) string {
-	otherInterpreter := strings.HasPrefix(text, "#!") && !shellShebang().MatchString(text)
-	if otherInterpreter || shell == run.PowerShell || !cmdenv.HasPendingInput(env.In) {
-		return ""
-	}
-	return cmdenv.InputConsumerExceptPrompts(text)
+	words := c.Args().Slice()
+	hasOtherSource := Opt.Script.IsSet(c) || Opt.Document.IsSet(c)
+	return !hasOtherSource && (len(words) == 0 || slices.Equal(words, []string{"-"}))
 }

@@ -96,9 +96,6 @@ func readRunbook(env *cmdenv.Env, c *cli.Context) (d runbooks.Draft, summary str
 	if d.Owner, err = cmdenv.OwnerOption(c); err != nil {
 		return d, "", err
 	}
-	if opt.Host.IsSet(c) && d.Host == "" {
-		return d, "", cmdenv.Usagef("--host is empty")
-	}
 
 	// With a name instead of a file, only the owner or the host changes.
 	setsOwnerOrHost := d.Owner != "" || d.Host != ""

@@ -58,10 +58,6 @@ Examples:
 // it is present, and the flags that need it.
 func checkRunFlags(c *cli.Context) error {
 	requestsRole := remoterun.Opt.Request.IsSet(c)
-	if requestsRole && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
-		return cmdenv.Usagef("--request is empty")
-	}
-
 	hasTargets := opt.Values.IsSet(c) || cmdenv.SelectsHosts(c)
 	hasReason := strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != ""
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{

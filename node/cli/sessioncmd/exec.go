@@ -47,8 +47,8 @@ func ExecCommand(env *cmdenv.Env) *cli.Command {
 The host needs no SSH port or key, and its firewall may block all inbound
 connections.
 
-Each argument arrives unchanged. For pipes and patterns, run "sh -c" or use
---args join, which joins the words for the user's shell as ssh does.
+Several words arrive unchanged. A single word is a script for the user's shell, so
+quote the whole command to use pipes and patterns.
 
 HOST is a name, an ID or NAME.FLEET. With -t, stderr is merged into stdout, and the
 program does not see the end of piped input.
@@ -64,7 +64,7 @@ Examples:
   fleet exec web1 -- systemctl status nginx
   fleet exec -t web1 -- top
   fleet exec postgres@db1 -- pg_dump shop > shop.sql
-  fleet exec web1 -- sh -c 'ls /var/log | wc -l'
+  fleet exec web1 -- 'ls /var/log | wc -l'
 
 Exit codes: 0 success, otherwise the program's exit code;
 255 connection failed or lost, 64 usage error`,
@@ -80,8 +80,12 @@ func exec(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	words := c.Args().Tail()
+	if err := env.CheckOperators(words, mode); err != nil {
+		return err
+	}
+
 	program := remoteProgram{command: cmdenv.ExactLine(words), unixCommand: cmdenv.LoginShellLine(words), terminal: opt.Tty.Get(c)}
-	if mode == cmdenv.ArgsJoin {
+	if cmdenv.IsScript(words, mode) {
 		program.command = strings.Join(words, " ")
 		program.unixCommand = program.command
 	}

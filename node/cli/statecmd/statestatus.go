@@ -67,9 +67,6 @@ func stateLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func stateOfHost(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	if opt.Host.Get(c) == "" {
-		return cmdenv.Usagef("--host is empty")
-	}
 	const brief = true
 	host, err := targets.One(c.Context, api, opt.Host.Get(c), brief)
 	if err != nil {

@@ -98,8 +98,6 @@ func readScanInputs(c *cli.Context, s *hardening.Scan) (err error) {
 	switch {
 	case s.Content == "":
 		return errNoContent()
-	case s.Tailoring == "" && opt.Tailoring.IsSet(c):
-		return cmdenv.Usagef("--tailoring is empty")
 	case s.Tailoring == "" || opt.Profile.IsSet(c):
 		s.Profile, err = readProfile(c)
 	}
