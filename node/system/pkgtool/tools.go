@@ -159,14 +159,13 @@ func (t *Tools) runAndCapture(ctx context.Context, limit int, log io.Writer, arg
 	}
 
 	spec := process.Spec{
-		Args:        slices.Concat([]string{program}, t.Options[args[0]], args[1:]),
-		Env:         slices.Concat(env, t.Env),
-		Mark:        os.Getenv(process.MarkVariable),
-		Stdout:      log,
-		Stderr:      log,
-		Grace:       time.Minute,
-		Dir:         t.WorkDir,
-		KeepReading: true, // a package's script can start a daemon without redirecting its output
+		Args:   slices.Concat([]string{program}, t.Options[args[0]], args[1:]),
+		Env:    slices.Concat(env, t.Env),
+		Mark:   os.Getenv(process.MarkVariable),
+		Stdout: log,
+		Stderr: log,
+		Grace:  time.Minute,
+		Dir:    t.WorkDir,
 	}
 	if t.oneStream {
 		spec.Args = slices.Concat([]string{"/bin/sh", "-c", `exec "$@" >&2`, "sh"}, spec.Args)

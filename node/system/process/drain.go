@@ -4,7 +4,8 @@ package process
 //
 // A pipe reaches its end only when every process that inherited it has closed it, and a daemon that
 // the child started may never do so. After the child exits, its output is therefore read ("drained")
-// only for a limited time, and then the pumps are interrupted.
+// only for a limited time, and then the pumps are interrupted. What the daemon writes later is
+// discarded, so that it does not die of SIGPIPE.
 
 import (
 	"cmp"
@@ -127,9 +128,7 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 		if !isClosed(pump.done) {
 			p.exit.Held = true
 			pump.interrupt()
-		}
-		<-pump.done
-		if p.exit.Held && p.spec.KeepReading {
+			<-pump.done
 			discardRest(pump.r)
 		}
 		p.exit.Output = cmp.Or(p.exit.Output, pump.err)

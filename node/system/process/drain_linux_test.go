@@ -9,7 +9,7 @@ import (
 )
 
 func TestLateOutput(t *testing.T) {
-	const endless = `while echo x; do sleep 0.02; done &`
+	const endless = `while [ -d "${F%/*}" ]; do echo x; sleep 0.02; done &` // until the test removes that directory
 	for name, test := range map[string]struct {
 		script, want   string
 		limit, timeout time.Duration
@@ -27,6 +27,24 @@ func TestLateOutput(t *testing.T) {
 				t.Errorf("exit %+v, output %q", exit, out)
 			}
 		})
+	}
+}
+
+// A background job can print more than a pipe holds after its output is no longer read.
+func TestBackgroundJobSurvivesLateOutput(t *testing.T) {
+	spec, _ := keptScript(t, `(until [ -e "$F.go" ]; do sleep 0.01; done; seq 100000 && seq 100000 >&2; echo $? >"$F") &`)
+	spec.Drain = 10 * time.Millisecond
+	file := strings.TrimPrefix(spec.Env[1], "F=")
+	if exit := run(t, spec); exit.Code != 0 || !exit.Held {
+		t.Fatalf("exit %+v, want a success whose output is held", exit)
+	}
+
+	if err := os.WriteFile(file+".go", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := waitFile(t, file); got != "0\n" {
+		t.Errorf("printing ended with the status %q, want 0", got)
 	}
 }
 

@@ -66,10 +66,6 @@ type Spec struct {
 	// DefaultDrain. If DrainLimit is longer, each write restarts Drain, up to DrainLimit in total.
 	Drain, DrainLimit time.Duration
 
-	// KeepReading discards what descendants write after Drain, instead of letting them get SIGPIPE.
-	// Windows, and a child with a keeper, ignore it.
-	KeepReading bool `msgpack:"-"`
-
 	Limits Limits
 
 	// SpareDaemons lets background processes keep running even if the child reached Limits.Tasks.
