@@ -1,7 +1,7 @@
 package document
 
 // A document that declares the parameter Check promises a dry run, which is called a check. This file
-// warns the author about steps that would change a host nevertheless.
+// warns the author about steps that ignore it; checkrun.go keeps them from changing a host.
 //
 // A resource step, such as fleet:file, honors a check through its input check. If the author omits
 // that input, hosts take it from the parameter, unless the document uses Check for something else.
@@ -42,7 +42,7 @@ func (s *Step) ignoresCheck(duringCheck *resolver) bool {
 	}
 }
 
-// ignoredCheckWarning describes a step that can change a host during a check. receivesCheck is
+// ignoredCheckWarning describes a step that ignores Check. receivesCheck is
 // false if Check is not passed to its document.
 func (s *Step) ignoredCheckWarning(receivesCheck bool) Problem {
 	advice := `skip it with precondition: {StringEquals: ["{{ Check }}", "False"]}`
@@ -54,5 +54,5 @@ func (s *Step) ignoredCheckWarning(receivesCheck bool) Problem {
 	case actions.All[s.Action].Shell != "":
 		advice = "test {{ Check }} in the script, or " + advice
 	}
-	return s.spot.warning("step %s can change the host during a check; %s", s.Name, advice)
+	return s.spot.warning("step %s does not support checks; %s", s.Name, advice)
 }

@@ -89,7 +89,7 @@ type Step struct {
 
 	Item any // set by Items: the element of the input forEach
 
-	DryRun DryRun // set by ResolveDryRun
+	DryRun DryRun // set in a dry run or a check
 
 	spot     spot     // location in the document
 	warnings []string // set by Resolve; see Warnings

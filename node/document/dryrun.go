@@ -2,9 +2,9 @@ package document
 
 // This file turns any document into a dry run, whether or not its author planned for one.
 //
-// The parameter Check (see inspect.go) relies on every step to honor it. A dry run assumes the
-// opposite: a step runs only if its actions.CheckRule makes it harmless. Any other step is reported
-// as not checked, so that its silence is not mistaken for "no change".
+// A check (see checkrun.go) trusts the steps that refer to the parameter Check. A dry run trusts less:
+// a step runs only if its actions.CheckRule makes it harmless. Any other step is reported as not
+// checked, so that its silence is not mistaken for "no change".
 //
 // Steps are resolved with the values of the real run, so preconditions select the same steps and
 // templates give the same text. Only scripts see Check switched on.
@@ -22,7 +22,7 @@ import (
 // NotCheckedPrefix starts the line with which a dry run reports a step whose effect is unknown.
 const NotCheckedPrefix = "not checked: "
 
-// DryRun is what a host does with a step of a dry run.
+// DryRun is what a host does with a step of a dry run or a check.
 type DryRun int
 
 // Values of DryRun.
@@ -31,19 +31,25 @@ const (
 	DryRunSafe                  // run the step, which changes nothing
 	DryRunSkip                  // skip the step, which would change nothing
 	DryRunUnknown               // skip the step, and report it with NotCheckedPrefix
+	PassesCheck                 // run the document of the step, which receives the request for a check
 )
 
-// ResolveOnHost is Resolve for the host that runs the steps. It adds the rules that are newer than
-// feature level 6, which must not affect what voters compute with Resolve.
+// ResolveOnHost is Resolve with the rules that are newer than feature level 6, which must not affect
+// what voters compute with Resolve. It is for inspecting the steps. To run them, use ResolveCommand.
 func ResolveOnHost(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
 	if _, dryRun := parameters[DryRunOnly]; dryRun {
 		return ResolveDryRun(d, parameters, find)
 	}
-	steps, env, err := hostResolver(d, parameters, find).resolveWithLateChecks()
+	return hostResolver(d, parameters, find).resolveWithDefaults()
+}
+
+// resolveWithDefaults is resolveWithLateChecks, and also applies the step fleet:defaults.
+func (r *resolver) resolveWithDefaults() ([]Step, []string, error) {
+	steps, env, err := r.resolveWithLateChecks()
 	if err != nil {
 		return nil, nil, err
 	}
-	return steps, env, d.applyDefaults(steps)
+	return steps, env, r.doc.applyDefaults(steps)
 }
 
 // resolveWithLateChecks is resolve, and also implies the input check where that is newer than level 6.
@@ -65,7 +71,7 @@ func (r *resolver) resolveWithLateChecks() ([]Step, []string, error) {
 // ResolveDryRun is like Resolve, but returns steps that only report what they would change. The
 // caller must respect each Step.DryRun.
 func ResolveDryRun(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
-	steps, env, err := hostResolver(d, parameters, find).resolve()
+	steps, env, err := runResolver(d, parameters, find).resolve()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -132,7 +138,7 @@ func resolveWithCheck(d *Document, parameters map[string][]string, find Find) (s
 	withCheck := map[string][]string{}
 	maps.Copy(withCheck, parameters)
 	withCheck["Check"] = []string{check}
-	steps, env, err = hostResolver(d, withCheck, find).resolve()
+	steps, env, err = runResolver(d, withCheck, find).resolve()
 	return steps, env, err == nil // allowedValues can forbid the new value
 }
 

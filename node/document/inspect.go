@@ -38,7 +38,7 @@ type Inspection struct {
 	ChecksPackage bool
 
 	// These are set only if the caller sets the parameter Check to true.
-	Unchecked []Finding // steps that can change any host
+	Unchecked []Finding // steps that ignore it
 	Implied   []Finding // steps that take the input check from Check, which needs the marker CheckNeedsUpgrade
 }
 
@@ -101,15 +101,7 @@ func (x *Inspection) walk(call invocation, find Find) {
 
 		x.inspectInputs(s, call.name)
 
-		// seesCheck is whether the caller's value of Check reaches this step.
-		var seesCheck bool
-		if declaresCheck {
-			seesCheck = receivesCheck && unresolved.usesCheck()
-		} else {
-			// A document without Check, such as AWS-RunShellScript, can receive it in any other parameter.
-			seesCheck = call.callerUsesCheck && isTemplate(fmt.Sprint(unresolved.Inputs))
-		}
-
+		seesCheck := unresolved.seesCheck(values, call.callerUsesCheck)
 		if doc, inner := s.carriedDocument(find); doc != nil {
 			x.walk(invocation{
 				doc:             doc,

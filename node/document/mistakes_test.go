@@ -34,8 +34,8 @@ func TestMistakes(t *testing.T) {
 		`fleet:file {path: /f, template: true, content: '{{ $.Parameters.Valu }}'}`:             "did you mean Value?",
 		`fleet:file {path: /f, template: true, content: '{{ index .Parameters "X" }}'}`:         "not declared",
 		`fleet:file {path: /f, template: true, content: '"{{ssm:/a}}"{{ .Parameters.Value }}'}`: "",
-		`aws:configurePackage {name: a, check: false}`:                                          "during a check",
-		`fleet:webhook {}`: "during a check",
+		`aws:configurePackage {name: a, check: false}`:                                          "does not support checks",
+		`fleet:webhook {}`: "does not support checks",
 		`fleet:user {forEach: [a, {name: b, uid: 7}]}`:    "",
 		`fleet:user {forEach: [{name: b, uid: b}]}`:       "expected a number",
 		`fleet:user {forEach: [{name: b, check: false}]}`: "has no input",
@@ -61,7 +61,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:file {path: /f, content: '{{ value }}'}":                           "did you mean Value?",
 		"fleet:file {path: /f, content: '{{ ansible_fqdn }}'}":                    "Ansible variable",
 		"fleet:file {path: '/{{ Dir }}'}":                                         "not a declared parameter",
-		"fleet:file {path: /f, check: false}":                                     "during a check",
+		"fleet:file {path: /f, check: false}":                                     "does not support checks",
 		"fleet:service {state: running}":                                          "requires the input name",
 		"fleet:service {name: a, state: restarted}":                               "expected running",
 		"fleet:user {name: a, uid: a}":                                            "expected a number",
@@ -97,7 +97,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:usr {}":                            "did you mean fleet:user?",
 		"ansible:apt {}":                          "did you mean fleet:package?",
 		"aws:runShelScript {}":                    "did you mean aws:runShellScript?",
-		"aws:runShellScript {runCommand: [date]}": "during a check",
+		"aws:runShellScript {runCommand: [date]}": "does not support checks",
 
 		"fleet:file {path: '{{ Value }}', mode: 644, content: '{{ end }}', state: '{{ Value }}'}": "",
 		"fleet:port {port: 53, protocol: udp, source: 10.0.0.0/8}":                                "",
@@ -233,7 +233,7 @@ func TestKeyOptions(t *testing.T) {
 func TestMistakesBetweenSteps(t *testing.T) {
 	const first = "fleet:block {path: /f, block: a, reload: app, onFailure: exit, check: '{{ Check }}'}"
 	for second, want := range map[string]string{
-		"'fleet:file', inputs: {path: /g, check: false}":         "can change the host during a check",
+		"'fleet:file', inputs: {path: /g, check: false}":         "does not support checks",
 		"'fleet:line', inputs: {path: /etc/app/f.conf, line: b}": "does not reload",
 		"'fleet:line', inputs: {path: /etc/app/f.pem, line: b}":  "does not reload",
 		"'fleet:block', inputs: {path: /f, block: b}":            "overwrite each other",

@@ -66,7 +66,7 @@ func isTemplate(v any) bool {
 // SSM code, and never include a value.
 //
 // Voters of all releases must get the same result, so Resolve pastes values into commands such as
-// the input validate. To run the steps, use ResolveOnHost.
+// the input validate. To run the steps, use ResolveCommand.
 func Resolve(d *Document, parameters map[string][]string, find Find) ([]Step, []string, error) {
 	return voterResolver(d, parameters, find).resolve()
 }
@@ -78,6 +78,13 @@ func voterResolver(d *Document, parameters map[string][]string, find Find) *reso
 func hostResolver(d *Document, parameters map[string][]string, find Find) *resolver {
 	r := voterResolver(d, parameters, find)
 	r.quotes = true
+	return r
+}
+
+// runResolver also has the rules that must not affect what voters compute with hostResolver.
+func runResolver(d *Document, parameters map[string][]string, find Find) *resolver {
+	r := hostResolver(d, parameters, find)
+	r.endings = &lineEndings{}
 	return r
 }
 
@@ -126,6 +133,8 @@ type resolver struct {
 
 	quotes bool          // also keep those values from running as code that release 0.5.0 would run
 	quoted []QuotedValue // those values
+
+	endings *lineEndings // nil leaves the line endings of scripts unchanged
 
 	findErr  error    // first lookup error in resolver.storedListElements
 	warnings []string // about the current step

@@ -19,6 +19,7 @@ import (
 	"unicode"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/actions"
 )
 
 // resolveScript substitutes the references in a script of step s. A value is inserted as text if that
@@ -41,6 +42,9 @@ func (r *resolver) resolveScript(s *Step, v any, sh shell) (any, error) {
 	out := make([]any, len(lines))
 	for i, line := range lines {
 		out[i] = r.resolveScriptLine(line, marks)
+	}
+	if r.endings != nil && actions.All[s.Action].Shell != actions.PowerShell { // before the analysis, which must see what the shell sees
+		r.endings.convert(s, out)
 	}
 
 	if len(marks.names) > 0 {

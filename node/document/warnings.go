@@ -41,13 +41,6 @@ func Warnings(d *Document, parameters map[string][]string) (all []string) {
 		all = append(all, q.String())
 	}
 
-	// If the operator asked only for a check, warn about the steps that do not honor that.
-	if AsksForCheck(parameters) {
-		for _, f := range Inspect(d, parameters).Unchecked {
-			all = append(all, f.Text)
-		}
-	}
-
 	for _, l := range Literals(d, parameters) {
 		all = append(all, fmt.Sprintf("parameter %s: %s is sent as literal text, unlike in SSM. Put the reference in the document, "+
 			"or pass the value from: fleet param get %s", l.Parameter, l.Reference, l.Stored))

@@ -22,7 +22,9 @@ const (
 	CanRunHooks        Capability = "Hooks"
 	CanQuote           Capability = "Quoting"
 	CanReleaseDrain    Capability = "ReleaseDrain"
-	CanBeAbandoned     Capability = "Abandonment" // it does not start an interrupted scan again; see AbandonOffline
+	CanBeAbandoned     Capability = "Abandonment"   // it does not start an interrupted scan again; see AbandonOffline
+	CanLimitChecks     Capability = "LimitedChecks" // it skips the steps that ignore the parameter Check
+	CanConvertScripts  Capability = "ScriptConversion"
 )
 
 type capabilityEntry struct {
@@ -41,6 +43,8 @@ var capabilities = []capabilityEntry{
 	{CanQuote, "values that contain shell syntax"},
 	{CanReleaseDrain, "releasing a drained host"},
 	{CanBeAbandoned, "abandoning a scan"},
+	{CanLimitChecks, "a check of steps that ignore Check"},
+	{CanConvertScripts, "scripts with CRLF line endings or a byte order mark"},
 }
 
 // position returns the index in capabilities, or -1 if only a newer release has c.

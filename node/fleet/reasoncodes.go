@@ -36,6 +36,7 @@ const (
 	OtherPlatform   ReasonCode = "OtherPlatform"   // steps were skipped because of the host's operating system
 	NoStepRan       ReasonCode = "NoStepRan"       // preconditions or the operating system ruled out every step
 	StepUnsupported ReasonCode = "StepUnsupported" // some steps ran, but another that was meant for the host cannot run there
+	StepOmitted     ReasonCode = "StepOmitted"     // a success is incomplete: a step cannot run on the host, or cannot be checked
 	OutputCut       ReasonCode = "OutputCut"       // a background process kept the output open
 
 	RebootPending      ReasonCode = "RebootPending"      // in PatchRemark.LeftCode

@@ -8,7 +8,7 @@ import (
 	"fleet/node/spec/actions"
 )
 
-// run calls the plugin of a step, unless a dry run must leave the step out. See document.ResolveDryRun.
+// run calls the plugin of a step, unless a dry run or a check must leave the step out.
 func (p Plugins) run(ctx context.Context, t *Task) Outcome {
 	s := t.Step
 	if s.DryRun == document.DryRunSkip {
@@ -16,7 +16,9 @@ func (p Plugins) run(ctx context.Context, t *Task) Outcome {
 	}
 	if s.DryRun == document.DryRunUnknown {
 		fmt.Fprintf(t.Stdout, "%sstep %s: %s\n", document.NotCheckedPrefix, s.Name, whyNotChecked(s))
-		return Skip("%s", whyNotChecked(s))
+		o := Skip("%s", whyNotChecked(s))
+		o.Unsupported = o.Reason
+		return o
 	}
 
 	o := p[s.Action].Run(ctx, t)

@@ -38,7 +38,7 @@ type Outcome struct {
 	Patch       *fleet.PatchRemark // of a successful patch installation
 
 	// Unsupported is set if a step that was meant for this host was skipped, because it cannot run on
-	// the host's operating system. It holds the reason. A document has that of its first such step.
+	// the host's operating system, or in a check. It holds the reason. A document has that of its first such step.
 	Unsupported string
 
 	Remark string // of a whole document: the first Task.Remark of its steps
@@ -177,8 +177,8 @@ var precedence = []fleet.InvocationState{fleet.Interrupted, fleet.Failed, fleet.
 func documentOutcome(steps []document.Step, outcomes []Outcome) Outcome {
 	whole := overallOutcome(steps, outcomes)
 	whole.Unsupported = firstUnsupported(steps, outcomes)
-	if whole.Unsupported != "" && whole.State == fleet.Success && !whole.has(fleet.NoStepRan) {
-		whole = whole.with(fleet.StepUnsupported, fleet.OtherPlatform)
+	if whole.Unsupported != "" && whole.State == fleet.Success {
+		whole = whole.with(omissionCodes(whole, outcomes)...)
 	}
 	return noteOutputCut(whole, outcomes)
 }

@@ -98,11 +98,7 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 		return failed("%v", err)
 	}
 
-	resolve := document.ResolveOnHost
-	if t.Step.DryRun != document.RealRun {
-		resolve = document.ResolveDryRun
-	}
-	steps, env, err := resolve(d, parameters, t.Carried)
+	steps, env, err := t.Step.ResolveNested(d, parameters, t.Carried)
 	if err != nil {
 		return failed("%v", err)
 	}

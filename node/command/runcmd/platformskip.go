@@ -2,7 +2,7 @@ package runcmd
 
 // As in SSM, a step for another operating system is skipped, and counts as a success. So that this
 // is not mistaken for work done, the reason of the whole document repeats why the step was skipped.
-// It then has the code fleet.OtherPlatform.
+// It then has the code fleet.OtherPlatform, and also fleet.StepOmitted unless a precondition excludes the step.
 
 import (
 	"fmt"
@@ -45,6 +45,15 @@ func firstUnsupported(steps []document.Step, outcomes []Outcome) string {
 	return ""
 }
 
+// omissionCodes returns the codes of a successful document that has an unsupported step.
+func omissionCodes(whole Outcome, outcomes []Outcome) []fleet.ReasonCode {
+	needsOtherPlatform := func(o Outcome) bool { return o.Unsupported != "" && o.has(fleet.OtherPlatform) }
+	if slices.ContainsFunc(outcomes, needsOtherPlatform) && !whole.has(fleet.NoStepRan) {
+		return []fleet.ReasonCode{fleet.StepOmitted, fleet.StepUnsupported, fleet.OtherPlatform}
+	}
+	return []fleet.ReasonCode{fleet.StepOmitted}
+}
+
 // skippedForPlatform reports whether a step did nothing because of the host's operating system.
 func (o Outcome) skippedForPlatform() bool {
 	return (o.Skipped || o.nestedSkip) && o.has(fleet.OtherPlatform)
@@ -65,10 +74,11 @@ func overallSkip(outcomes []Outcome) Outcome {
 		whole.Reason += "; " + outcomes[i].Reason
 		return whole.with(fleet.NoStepRan, fleet.OtherPlatform)
 	}
+	whole.Reason += describeUnsupportedStep(outcomes)
 	return whole.with(fleet.NoStepRan)
 }
 
-// describeUnsupportedStep returns a suffix for the reason of a document that ran in part, or "". It
+// describeUnsupportedStep returns a suffix for the reason of a document, or "". It
 // ignores steps that a precondition excludes, because a document with steps for each system is complete.
 func describeUnsupportedStep(outcomes []Outcome) string {
 	for _, o := range outcomes {

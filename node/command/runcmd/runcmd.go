@@ -322,7 +322,7 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 	if err != nil {
 		return nil, err
 	}
-	steps, env, err := document.ResolveOnHost(doc, values, j.carried)
+	steps, env, err := document.ResolveCommand(doc, values, j.carried)
 	if err != nil {
 		return nil, err
 	}
