@@ -11,15 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
 )
 
-// A host with a full disk reports it and rejects commands with that reason. It accepts them
-// again, without a restart, once space is freed.
-func TestFullDisk(t *testing.T) {
-	dir := shortDir(t)
-	small := filepath.Join(dir, "m")
+// mountSmallDisk creates the directory small with a file system of 20 MiB.
+func mountSmallDisk(t *testing.T, small string) {
+	t.Helper()
 	if err := os.Mkdir(small, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -35,6 +34,14 @@ func TestFullDisk(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// A host with a full disk reports it and rejects changes with that reason. It accepts them
+// again, without a restart, once space is freed.
+func TestFullDisk(t *testing.T) {
+	dir := shortDir(t)
+	small := filepath.Join(dir, "m")
+	mountSmallDisk(t, small)
 	f := &fakeService{}
 	w, _ := withService(t, f)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,16 +73,64 @@ func TestFullDisk(t *testing.T) {
 	must(0, "of 20 MiB are free", "status") // less than 256 MiB: a warning
 
 	fill := filepath.Join(small, "fill")
-	if err := os.WriteFile(fill, make([]byte, 13<<20), 0o600); err != nil {
+	if err := os.WriteFile(fill, make([]byte, 9<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	must(2, "DiskFull", "run", "--all", "--", "echo refused")
-	if strings.Contains(w.stdout.String(), "\n  refused") {
-		t.Errorf("the command ran:\n%s", w.stdout.String())
+	written := filepath.Join(dir, "written")
+	change := []string{"run", "--all", "--document", "Fleet-File", "Path=" + written, "Content=x"}
+	must(2, "DiskFull", change...)
+	if _, err := os.Stat(written); err == nil {
+		t.Error("the refused command has written its file")
 	}
-	must(0, "new commands are refused", "status")
+	must(0, "only sessions, short scripts", "status")
 	if err := os.Remove(fill); err != nil {
 		t.Fatal(err)
 	}
-	must(0, "again", "run", "--all", "--", "echo again")
+	must(0, "changed", change...)
+}
+
+// A host without a free byte still runs short scripts and sends files, also if the space is taken again.
+func TestSmallCommandsOnAFullDisk(t *testing.T) {
+	var small string
+	w, _ := startFleet(t, 2, 1, func(o *devfleet.Options) {
+		// The fleet's directory must be empty until the fleet has begun to start.
+		small = filepath.Join(o.Dir, "node02")
+		mount := sync.OnceFunc(func() { mountSmallDisk(t, small) })
+		o.Progress = func(string) { mount() }
+	})
+	await(t, filepath.Join(small, "reserve.inodes")) // the agent creates it after the reserve file
+	log := filepath.Join(small, "runaway.log")
+	fillUp := func() {
+		t.Helper()
+		f, err := os.OpenFile(log, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+		testcheck.NoError(t, err)
+		defer f.Close()
+		if _, err := f.Write(make([]byte, 20<<20)); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatalf("filling the disk: got %v, want ENOSPC", err)
+		}
+	}
+
+	fillUp()
+	w.check(t, 0, `tmpfs +20M`, ``, "run", "node02", "--", "df -h "+small)
+
+	fillUp()
+	w.check(t, 0, `^1\n(\d+\n)+20000\n$`, ``, "run", "node02", "--", "seq 20000")
+
+	fillUp()
+	source, collected := filepath.Join(t.TempDir(), "app.log"), t.TempDir()
+	testcheck.NoError(t, os.WriteFile(source, []byte("evidence"), 0o600))
+	w.succeeds(t, "cp", "node02:"+source, collected)
+	if got, err := os.ReadFile(filepath.Join(collected, "node02", "app.log")); string(got) != "evidence" {
+		t.Errorf("collected %q, %v, want the file's content", got, err)
+	}
+
+	// Commands use up the reserve, except for the portion with which a session can clean up.
+	for range 4 {
+		fillUp()
+		w.succeeds(t, "run", "node02", "--", "true")
+	}
+	fillUp()
+	w.check(t, 2, ``, `DiskFull`, "run", "node02", "--", "true")
+	w.succeeds(t, "exec", "node02", "--", "rm", log)
+	w.succeeds(t, "run", "node02", "--", "true")
 }

@@ -1,5 +1,5 @@
-// Package diskspace keeps a host's outputs within its disk budget, and holds back enough space to
-// open a session on a full disk.
+// Package diskspace keeps a host's outputs within its disk budget, and holds back enough space for
+// sessions and small commands on a full disk.
 package diskspace
 
 import (
@@ -38,6 +38,7 @@ type Space struct {
 	Budget *disk.Budget
 	Blobs  *blob.Store // command outputs
 
+	reserve    sync.Mutex                    // held while the reserve is created or freed
 	unwritable atomic.Pointer[fleet.Warning] // set while test writes fail
 }
 
@@ -109,4 +110,7 @@ type blobBudget struct{ *disk.Budget }
 
 const blobPart = "outputs"
 
-func (b blobBudget) Room(used int64) int64 { return b.Budget.Room(blobPart, used) }
+// minBlobRoom is the share on a full disk, for the output of the commands that still run then.
+const minBlobRoom = portion / 2
+
+func (b blobBudget) Room(used int64) int64 { return max(minBlobRoom, b.Budget.Room(blobPart, used)) }

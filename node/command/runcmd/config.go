@@ -67,9 +67,8 @@ type Config struct {
 	// Space returns an error if the disk is too full to start a command. It may be nil.
 	Space func() error
 
-	// UseReserve frees the space that is set aside for sessions, which are accepted
-	// on a full disk so that an operator can clean up. It may be nil.
-	UseReserve func()
+	// Reserve lets some work start although Space fails. It may be nil.
+	Reserve Reserve
 
 	// Secret returns a secret parameter that a grant lets this host read. If nil, secrets are unavailable.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)

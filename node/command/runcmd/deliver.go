@@ -79,15 +79,12 @@ func (r *Runner) Deliver(_ context.Context, d Delivery) (Answer, error) {
 	admission := r.cfg.Journal.Admits(t.Created, t.Expires)
 	rule := decideDelivery(t, now, timeKnown, admission)
 	if rule.state == Accepted {
-		rule = r.decideRunnable(t, j, d.Operator, prepareErr)
+		rule = r.decideRunnable(t, j, d, prepareErr)
 	}
 
 	switch rule.state {
 	case Accepted:
-		// An attended command, such as a shell session, serves a connected client in all its steps.
-		isUnattended := func(s document.Step) bool { return !r.isAttendedStep(&s) }
-		attended := !slices.ContainsFunc(j.steps, isUnattended)
-		return r.accept(t, d, attended)
+		return r.accept(t, d, r.isAttended(j))
 	case Refused:
 		return r.refuse(t, d, rule)
 	default:
@@ -123,7 +120,7 @@ func (r *Runner) verifyDelivery(signed *ticket.Signed, d Delivery) error {
 }
 
 // decideRunnable decides whether this host can run a verified command. prepareErr is the error from prepare.
-func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.OperatorName, prepareErr error) ruling {
+func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, d Delivery, prepareErr error) ruling {
 	if !understandsNested(t) {
 		const reason = "the command requires a newer version of fleet: upgrade this host"
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason, code: fleet.HostTooOld}
@@ -141,11 +138,23 @@ func (r *Runner) decideRunnable(t *ticket.Ticket, j *job, operator fleet.Operato
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: reason}
 	}
 
-	if err := r.checkSpace(j); err != nil {
+	if r.isAttended(j) {
+		if err := r.checkSessionLimit(d.Operator); err != nil {
+			return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error()}
+		}
+	}
+
+	if err := r.checkSpace(j, d); err != nil {
 		// Refuse now instead of letting the command time out. There is no space to journal the refusal.
 		return ruling{state: Refused, result: fleet.Undeliverable, reason: err.Error(), forget: true}
 	}
-	return r.decideCapacity(t, operator)
+	return r.decideCapacity(t, d.Operator)
+}
+
+// isAttended reports whether a job serves a connected client in all its steps, as a shell session does.
+func (r *Runner) isAttended(j *job) bool {
+	isUnattended := func(s document.Step) bool { return !r.isAttendedStep(&s) }
+	return !slices.ContainsFunc(j.steps, isUnattended)
 }
 
 // decideCapacity accepts a command unless too many commands or results are already waiting.
@@ -166,24 +175,6 @@ func (r *Runner) decideCapacity(t *ticket.Ticket, operator fleet.OperatorName) r
 		return ruling{state: NotReady, reason: reason}
 	}
 	return ruling{state: Accepted}
-}
-
-// checkSpace returns an error if the disk is too full for a job. For a session, it frees the
-// reserve instead.
-func (r *Runner) checkSpace(j *job) error {
-	if r.cfg.Space == nil {
-		return nil
-	}
-	err := r.cfg.Space()
-	if err == nil {
-		return nil
-	}
-
-	if !r.onlyAttended(j) || r.cfg.UseReserve == nil {
-		return err
-	}
-	r.cfg.UseReserve()
-	return nil
 }
 
 func acceptedOf(t *ticket.Ticket, d Delivery, now time.Time) journal.Accepted {

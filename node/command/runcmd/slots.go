@@ -24,9 +24,6 @@ import (
 // Two things can hold back a command even if a slot is free: a step that needs exclusive access to
 // the host, and a patch installation, which is said to own the host while it runs.
 
-// maxAttended limits the concurrent attended commands.
-const maxAttended = 64
-
 // queued is the scheduling state of an unfinished command.
 type queued struct {
 	operator fleet.OperatorName // empty if unknown
@@ -77,10 +74,8 @@ func (r *Runner) nextLocked() int {
 			return i
 		case installing && q.claim != claimNone:
 			continue // it waits for the patch installation
-		case q.attended && attended < maxAttended:
+		case q.attended: // checkSessionLimit has admitted it
 			return i
-		case q.attended:
-			continue
 		}
 
 		extraSlot := q.operator != "" && running[q.operator] == 0

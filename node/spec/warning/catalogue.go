@@ -63,11 +63,11 @@ var (
 			"at the limit, sessions are not recorded, and those that require recording cannot start")
 	SummariesBudget = DiskBudget.variant("session summaries use {used} of {limit} MiB", "increase disk-budget (session summaries can use one eighth of it)")
 	DiskFull        = define("DiskFull", Critical, "The disk is full or nearly full",
-		"{cause}: new commands are refused", "free some space on that disk; no restart is needed")
+		"{cause}: only sessions, short scripts and file collection still work", "free some space on that disk; no restart is needed")
 	CandidateDiskLow = DiskFull.variant("{host} is low on disk space, and a voter stops voting when its disk is full",
 		"free some space; fleet status on {host} shows where")
 	DiskLow = DiskFull.variant("{free} of {total} are free on the file system of {directory}",
-		"free some space on that disk: new commands are refused below {minimum}")
+		"free some space on that disk: most commands are refused below {minimum}")
 	InodesUsedUp  = DiskFull.variant(DiskFull.Text, "remove files from that disk, however small; no restart is needed")
 	VoterDiskFull = DiskFull.variant("the disk containing {directory} is full; this host does not vote", "free some space on that disk; no restart is needed")
 	DormantGrants = define("DormantGrants", Problem, "Grants have no effect",

@@ -5,7 +5,7 @@
 //     get whatever the other parts leave. The journal is never evicted,
 //     recordings may use half of the budget, and inventory a quarter.
 //     Evictions are counted.
-//   - Low free space on the file system causes a warning. Below Floor, new work
+//   - Low free space on the file system causes a warning. Below Floor, most new work
 //     is rejected so that running commands can still record their results.
 //     Free space is read on every check, so both conditions clear by themselves.
 package disk
@@ -26,7 +26,7 @@ const (
 	lowShare = 5 // percent
 	lowBytes = 256 << 20
 
-	// Floor is the free space required to accept a command. It covers the command's journal
+	// Floor is the free space required to accept any command. It covers the command's journal
 	// records and the output of running commands.
 	Floor = 10 << 20
 

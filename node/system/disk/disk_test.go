@@ -62,7 +62,7 @@ func TestWarnings(t *testing.T) {
 		{"enough", Space{Free: 60 << 30, Total: 1000 << 30}, "", "", false},
 		{"less than 5 per cent", Space{Free: 40 << 30, Total: 1000 << 30}, warning.DiskFull.Code, "40 GiB of 1000 GiB are free", false},
 		{"less than 256 MiB", Space{Free: 255 << 20, Total: 1 << 30}, warning.DiskFull.Code, "255 MiB of 1.0 GiB are free", false},
-		{"below the floor", Space{Free: Floor - 1, Total: 1 << 30}, warning.DiskFull.Code, "new commands are refused", true},
+		{"below the floor", Space{Free: Floor - 1, Total: 1 << 30}, warning.DiskFull.Code, "only sessions, short scripts", true},
 		{"no inodes", Space{Free: 60 << 30, Total: 1000 << 30, Files: 1e6, FreeFiles: 3}, warning.DiskFull.Code, "3 inodes are free", true},
 		{"inodes are not counted", Space{Free: 60 << 30, Total: 1000 << 30}, "", "", false},
 	}
