@@ -29,7 +29,7 @@ import (
 
 // Options describes a session to open. All fields are optional.
 type Options struct {
-	User   string // account on the host; the default is the personal account if a role gives one, or else root
+	User   string // account on the host; the default is the personal account or the only one that roles allow, or else root
 	Reason string
 
 	// Idle and MaxDuration end the session. The defaults are 1 hour and 24 hours.
@@ -87,6 +87,9 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		return nil, err
 	}
 	o.User = access.SessionAccount(o.User, node)
+	if o.User == "" {
+		o.User = access.DefaultSessionAccount(node)
+	}
 	need := policy.Request{Operation: policy.StartSession, Account: policy.Account(o.User)}
 	need.Tunnels = access.Tunnels(need.Account, node)
 

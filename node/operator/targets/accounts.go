@@ -56,23 +56,26 @@ func SessionAccounts(ctx context.Context, api *client.Client, n *fleet.NodeView)
 			return nil, err
 		}
 	}
+	return a.sessionAccounts(n), nil
+}
 
+func (a *Access) sessionAccounts(n *fleet.NodeView) []string {
 	hasShell := func(account string) bool {
 		return a.Check(policy.Request{Operation: policy.StartSession, Account: account}, n) == nil
 	}
 	if hasShell("root") {
-		return nil, nil
+		return nil
 	}
 	if accounts := a.accountsWhere(hasShell); len(accounts) > 0 {
-		return accounts, nil
+		return accounts
 	}
 
 	// Accounts that are limited to tunnels count only if none has a shell.
 	hasTunnel := func(account string) bool { return len(a.Tunnels(account, n)) > 0 }
 	if hasTunnel("root") {
-		return nil, nil
+		return nil
 	}
-	return a.accountsWhere(hasTunnel), nil
+	return a.accountsWhere(hasTunnel)
 }
 
 func (a *Access) accountsWhere(allowed func(account string) bool) (accounts []string) {
