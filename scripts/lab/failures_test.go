@@ -109,16 +109,11 @@ the command exits with an error, no hosts are selected, and host4 has no operato
 	p.run(host8, "fleet join --token-file t", 0)
 	p.run(host1, "fleet run --node host8 -- hostname", 0)
 
-	p.text(`## When a disk is full`, "A host records each command on disk before it starts it. Here host5 has only 4 KiB free in `/var/lib/fleet`, so it refuses\n"+
-		"the script `check.sh`. The status `Undeliverable` means that the script did not run there and will not run later.")
-	host1.WriteFile("/root/check.sh", "# "+strings.Repeat("long ", 2000)+"\nuname -s\n")
+	p.text(`## When a disk is full`, "A host records each command on disk before it starts it. Here host5 has no space left in `/var/lib/fleet`, so it uses\n"+
+		"a reserve. That is enough for short scripts, sessions and collecting files.")
 	h[4].FillDisk("/var/lib/fleet")
-	h[4].Run("truncate", "-s", "-4096", "/var/lib/fleet/.lab-ballast").OK()
-	p.run(h[4], "df -h /var/lib/fleet", 0)
-	p.run(host1, "fleet run --all --deliver-within 30s --script check.sh", 2)
+	p.run(host1, "fleet run host5 -- df --output=pcent /var/lib/fleet", 0)
 	h[4].FreeDisk("/var/lib/fleet")
-	p.text(`After you free some space, host5 accepts commands again:`)
-	p.run(host1, "fleet run --all -- uname -s", 0)
 
 	p.text(`## When the network is partitioned`, `A switch fails. The voter host3 and the agent host7 can reach each other, but no other host:`)
 	l.Split([]*lab.Host{h[2], h[6]}, []*lab.Host{h[0], h[1], h[3], h[4], h[5], h[7]})

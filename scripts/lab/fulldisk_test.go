@@ -27,7 +27,8 @@ func TestSessionOnFullDisk(t *testing.T) {
 	web.FillDisk("/var/lib/fleet")
 	first.Fleet("exec", voter.Address(), "--root-key", lab.RootKey, "--", "hostname").OK().Has(voter.Name())
 	for _, full := range []*lab.Host{web, voter} {
-		first.Fleet("run", "--node", full.Name(), "--", "true").Has(`DiskFull`)
+		first.Fleet("run", "--node", full.Name(), "--document", "Fleet-File", "Path=/tmp/refused").Has(`DiskFull`)
+		first.Fleet("run", "--node", full.Name(), "--", "df -h /var/lib/fleet").OK().Has(`100%`)
 		first.Fleet("exec", full.Name(), "--", "sh", "-c", "sleep 2; rm /var/lib/fleet/.lab-ballast; sleep 2").OK()
 		first.Fleet("run", "--node", full.Name(), "--", "true").OK()
 	}
