@@ -24,6 +24,10 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	if s.Features() >= derivedIDsLevel && fleet.IsDerivedID(e.ID) {
 		return "", reservedID(e.ID)
 	}
+	req, err := entry.ParseSendCommand(e.Request)
+	if err != nil {
+		return "", err
+	}
 	c, err := s.commandOf(e, op, nil)
 	if err != nil {
 		return "", err
@@ -36,6 +40,7 @@ func sendCommand(s *step, e *entry.SendCommand, op *fleet.Operator) (string, err
 	s.PutContent(e.Document)
 	s.PutCommand(c)
 	s.storeRequest(entry.KindSendCommand, e.ID, &e.Authority)
+	s.skipOffline(c, req.OfflineInstanceIds)
 	return e.ID, nil
 }
 
@@ -70,6 +75,9 @@ func (s *step) commandOf(e *entry.SendCommand, op *fleet.Operator, recorded []fl
 	}
 	if s.Features() < entry.Level8 && entry.NamesOnOffline(e.Request) {
 		return nil, errOnOfflineLevel
+	}
+	if s.Features() < entry.Level9 && entry.NamesOfflineHosts(e.Request) {
+		return nil, errOfflineHostsLevel
 	}
 
 	if !op.Limited() {

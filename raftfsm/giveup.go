@@ -1,6 +1,7 @@
 package raftfsm
 
-// This file ends a command on hosts that went offline, before their deadlines; see fleet.OnOffline.
+// This file ends a command on offline hosts before their deadlines: on those that its sender knows to be
+// offline, and on those that the leader gives up on; see fleet.OnOffline.
 //
 // The other voters cannot verify that a host is offline. That gives the leader no new power, because
 // it could as well withhold the command until it expires.
@@ -12,7 +13,38 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-var errOnOfflineLevel = fleet.Errorf(fleet.Conflict, "OnOffline requires release 0.6.0 on all voters")
+var (
+	errOnOfflineLevel    = fleet.Errorf(fleet.Conflict, "OnOffline requires release 0.6.0 on all voters")
+	errOfflineHostsLevel = fleet.Errorf(fleet.Conflict, "OfflineInstanceIds requires release 0.7.0 on all voters")
+)
+
+// skipOffline ends the rows of a new command on the given hosts. The leader has not seen the command
+// yet, so it never delivers it to them.
+//
+// Each row gets the state that waiting would have given it. So the status of the whole command, which
+// notifications report, does not depend on whether the sender knew that a host was offline.
+func (s *step) skipOffline(c *fleet.Command, hosts []string) {
+	if len(hosts) == 0 {
+		return
+	}
+	offline := map[fleet.NodeID]bool{}
+	for _, id := range hosts {
+		offline[fleet.NodeID(id)] = true
+	}
+
+	const noExitCode = -1
+	final := fleet.DeliveryTimedOut
+	if c.OnOffline != fleet.WaitForOffline {
+		final = fleet.Undeliverable
+	}
+	s.moveRows(c, func(row fleet.Invocation) fleet.Invocation {
+		if offline[c.Targets[row.Index]] {
+			row.State, row.Code = final, noExitCode
+			s.explain(&row, fleet.HostOffline, fleet.ReasonOffline)
+		}
+		return row
+	})
+}
 
 // giveUpOn ends the rows of the given targets, in ascending order. It skips those that have been
 // released or have ended since the leader proposed it.

@@ -60,3 +60,36 @@ func TestGivingUpIsRefused(t *testing.T) {
 	w.must(w.sendOnOffline(4, fleet.SkipOffline))
 	w.refused(w.giveUp(4, 100), fleet.Invalid)
 }
+
+// The hosts that a request names as offline end at once, and are no errors for rate control.
+func TestSkippingOfflineHosts(t *testing.T) {
+	w := newWorld(t)
+	w.must(&entry.Features{Stamp: w.now, Level: entry.Level8})
+	w.hosts(3)
+	hosts := w.must(w.send(1, nil)).(*fleet.Command).Targets
+	skipping := func(n int, onOffline fleet.OnOffline, offline ...fleet.NodeID) *entry.SendCommand {
+		return w.send(n, func(r *entry.SendCommandV1) {
+			r.MaxConcurrency, r.MaxErrors, r.OnOffline = "1", "0", onOffline
+			for _, id := range offline {
+				r.OfflineInstanceIds = append(r.OfflineInstanceIds, string(id))
+			}
+		})
+	}
+	w.refused(skipping(2, fleet.WaitForOffline, hosts[0]), fleet.Conflict)
+
+	w.level()
+	w.refused(skipping(3, fleet.WaitForOffline, "web1"), fleet.Invalid)
+
+	const notATarget = "mi-0123456789abcdef0"
+	w.must(skipping(4, fleet.WaitForOffline, hosts[0], notATarget))
+	w.must(w.stage(4, 1, 2))
+	w.must(w.release(4, 1))
+	w.wantStates("a command", 4, dt, rl, st)
+
+	w.must(skipping(5, fleet.AbandonOffline, hosts[2]))
+	w.wantStates("a scan", 5, pd, pd, und)
+
+	if c := w.must(skipping(6, fleet.WaitForOffline, hosts...)).(*fleet.Command); c.Open() {
+		t.Error("a command whose hosts are all offline has not ended")
+	}
+}

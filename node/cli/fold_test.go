@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
+	"time"
 
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
@@ -38,6 +39,12 @@ func TestFoldedAnswers(t *testing.T) {
 		change(e.Invocation)
 		return e
 	}
+	skipped := with(event(20, "db1", "DeliveryTimedOut", -1, "", ""), func(i *fleet.InvocationEvent) {
+		i.Reason, i.ReasonCode = fleet.ReasonOffline, fleet.HostOffline
+	})
+	offline := answersOf(same[0], same[1], skipped)
+	offline.Offline = map[fleet.NodeID]time.Duration{skipped.Invocation.InstanceId: 3 * time.Hour}
+
 	tests := []struct {
 		name string
 		all  *remoterun.Answers
@@ -83,6 +90,8 @@ func TestFoldedAnswers(t *testing.T) {
 			}),
 			with(event(2, "web2", "Success", 0, "x\n", ""), func(i *fleet.InvocationEvent) { i.Reason = "skipped: windows" }),
 			with(event(3, "web3", "Undeliverable", -1, "", ""), func(i *fleet.InvocationEvent) { i.Reason = fleet.ReasonRemovedBefore }))},
+		{"no-match", answersOf(event(1, "web1", "Failed", 1, "", ""))},
+		{"offline", offline},
 		{"silent", answersOf(event(1, "web1", "Success", 0, "", ""))},
 	}
 	for _, tt := range tests {

@@ -78,6 +78,10 @@ type NodeView struct {
 	// Flapping is set if the host is offline again, and has not stayed online since an earlier absence
 	// that began more than ten minutes ago.
 	Flapping bool `json:"Flapping,omitempty"`
+
+	// ReportedOffline is when the voters reported the host as offline. It is also set with Brief, and
+	// survives their restarts. It is cleared some time after the host returns, so check PingStatus too.
+	ReportedOffline Instant `json:"ReportedOffline,omitempty"`
 }
 
 // Display names of a host's quorum role.

@@ -51,6 +51,10 @@ type SendCommandRequest struct {
 
 	// OnOffline is a fleet extension: "Skip" or "Abandon"; see fleet.OnOffline. It requires feature level 8.
 	OnOffline string `json:"OnOffline,omitempty"`
+
+	// OfflineInstanceIds is a fleet extension: the targets that end at once, without receiving the command.
+	// It requires feature level 9.
+	OfflineInstanceIds []string `json:"OfflineInstanceIds,omitempty"`
 }
 
 // PatchRunPart is a command's place in a patch run. See fleet.PatchRunPart.

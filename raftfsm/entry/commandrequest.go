@@ -84,6 +84,10 @@ type SendCommandV1 struct {
 	// OnOffline lets the leader give up on hosts that go offline. It needs Level8.
 	OnOffline fleet.OnOffline `json:"OnOffline,omitempty"`
 
+	// OfflineInstanceIds are the targets that the command does not wait for. They end at once, and never
+	// receive it. A host that is not a target is ignored. It needs Level9.
+	OfflineInstanceIds []string `json:"OfflineInstanceIds,omitempty"`
+
 	// PackedInstanceIds is a compact InstanceIds target with up to fleet.MaxHosts values (see
 	// PackIDs). Parsing moves it to the front of Targets. It needs Level5.
 	PackedInstanceIds []byte `json:"PackedInstanceIds,omitempty"`
@@ -163,6 +167,11 @@ func (r *SendCommandV1) check() error {
 	}
 	if err := r.OnOffline.Check(); err != nil {
 		return err
+	}
+	for _, id := range r.OfflineInstanceIds {
+		if _, err := fleet.ParseNodeID(id); err != nil {
+			return invalidf("InvalidInstanceId", "OfflineInstanceIds: %v", err)
+		}
 	}
 
 	if err := checkUses(r.Uses); err != nil {
@@ -357,6 +366,13 @@ func (r *SendCommandV1) namesCapabilities() bool {
 func NamesOnOffline(request []byte) bool {
 	var fields struct{ OnOffline json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.OnOffline != nil
+}
+
+// NamesOfflineHosts reports whether an encoded SendCommandV1 has the field OfflineInstanceIds, which
+// voters below Level9 reject even if it is empty.
+func NamesOfflineHosts(request []byte) bool {
+	var fields struct{ OfflineInstanceIds json.RawMessage }
+	return json.Unmarshal(request, &fields) == nil && fields.OfflineInstanceIds != nil
 }
 
 // PermissionAt is Permission for Apply. Below Level8, the role must allow fleet.NeedsParameter.

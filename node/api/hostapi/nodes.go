@@ -114,6 +114,7 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		v.Replaces = c.Scope.Mention(v.Replaces)
 		v.ReachVia = c.Scope.Mention(v.ReachVia)
 		v.Flapping = h.isFlapping(store.View, cluster, n.ID)
+		v.ReportedOffline = fleet.InstantOf(events.LostSince(store.View, n.ID))
 		if req.Brief {
 			// nodeView derived these from the empty view, so they mean nothing.
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""

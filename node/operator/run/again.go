@@ -46,6 +46,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		parameters["executionTimeout"] = Seconds(r.Timeout)
 	}
 
+	deliverWithin := r.DeliverWithin
 	isPatchCommand := document.Patches(old.DocumentName)
 	if isPatchCommand {
 		// Bind adds two parameters to a patch command: the hosts' baselines, unless the operator chose
@@ -55,7 +56,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 		}
 		delete(parameters, "FirstSeen")
 		if slices.Contains(parameters["Operation"], patchspec.Install) {
-			r.DeliverWithin = cmp.Or(r.DeliverWithin, PatchDelivery)
+			deliverWithin = cmp.Or(deliverWithin, PatchDelivery)
 		}
 	}
 
@@ -68,13 +69,14 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	c := Document(old.DocumentName+":"+old.DocumentVersion, parameters, Options{
 		User:          old.RunAs,
 		Comment:       old.Comment,
-		DeliverWithin: r.DeliverWithin,
+		DeliverWithin: deliverWithin,
 		Notify:        notify,
 		Destinations:  old.Destinations,
 		Concurrency:   cmp.Or(r.Concurrency, old.MaxConcurrency),
 		MaxErrors:     cmp.Or(r.MaxErrors, old.MaxErrors),
 	})
 	c.request.DocumentVersion = old.DocumentVersion
+	c.skipsOffline = r.DeliverWithin == 0               // PatchDelivery is meant for hosts that reboot
 	if _, err := c.BindDocument(ctx, api); err != nil { // the original command showed its warnings
 		return nil, nil, err
 	}

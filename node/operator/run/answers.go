@@ -25,6 +25,8 @@ type Answers struct {
 	Expected map[fleet.NodeID]string    // names of the targets, if the caller knows them
 	Active   map[fleet.NodeID]*Activity // latest output of each running host; see RecordOutput
 	Reboot   RebootKind                 // selects the advice for failures; see RebootOf
+
+	Offline map[fleet.NodeID]time.Duration // see Command.Offline; nil if the caller did not send the command
 }
 
 // NewAnswers returns the empty state of a command.
@@ -158,7 +160,7 @@ func (a *Answers) Sorted() []fleet.InvocationEvent {
 func (a *Answers) Totals() string {
 	byState := map[string]int{}
 	for _, i := range a.Final {
-		byState[i.StatusDetails]++
+		byState[stateName(i)]++
 	}
 
 	var parts []string

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 )
 
@@ -64,6 +65,14 @@ func Outcome(i fleet.InvocationEvent) string {
 	if i.StatusDetails == "Failed" && i.ResponseCode != 0 && i.ResponseCode != noExitCode {
 		return fmt.Sprintf("Failed, exit code %d", i.ResponseCode)
 	}
+	return stateName(i)
+}
+
+// stateName returns the state of an invocation, or "offline" if its host was skipped for that reason.
+func stateName(i fleet.InvocationEvent) string {
+	if i.Code() == fleet.HostOffline {
+		return "offline"
+	}
 	return i.StatusDetails
 }
 
@@ -92,7 +101,7 @@ var remedies = map[string]string{
 	removedDuring:       "the command may still be running: the host cancels it only once it detects its removal",
 	removedBefore:       "the host is no longer in the fleet, so whether the command ran there is unknown",
 	withoutExit:         "fix the cause, then run: fleet command rerun %s --failed",
-	skippedOffline:      "the host was skipped; when it is back, run: fleet command rerun %s --node NODE",
+	skippedOffline:      "to wait for the host: fleet command rerun %s --node NODE --deliver-within 1h",
 	notAttempted:        "check fleet status; an earlier leader may have delivered the command. To retry: fleet command rerun %s --failed",
 	"Undeliverable":     "the host rejected the command for the reason shown; nothing ran",
 	tooOld:              "upgrade the host with fleet upgrade --file FILE, then run: fleet command rerun %s --node NODE",
@@ -135,6 +144,12 @@ func (a *Answers) Failures() []*Failure {
 		if code := fmt.Sprintf("exit code %d", i.ResponseCode); strings.HasSuffix(outcome, code) {
 			reason = withoutCode(reason, code)
 		}
+		if i.Code() == fleet.HostOffline {
+			reason = "the command did not run there"
+			if absence, known := a.Offline[id]; known {
+				outcome += " for " + operator.Duration(absence)
+			}
+		}
 
 		key := failureKey{outcome, reason}
 		if groups[key] == nil {
@@ -153,7 +168,11 @@ func (a *Answers) remedy(i fleet.InvocationEvent) string {
 	state := remedyState(i)
 
 	// A command that reboots has its own advice, because rerunning it would reboot the host again.
-	advice := cmp.Or(a.Reboot.remedy(state, i.ResponseCode), remedies[state])
+	advice := a.Reboot.remedy(state, i.ResponseCode)
+	if advice == "" && exitedSilently(i) {
+		return "" // the exit code is the answer, as it is from grep or test
+	}
+	advice = cmp.Or(advice, remedies[state])
 	if fleet.IsDerivedID(string(a.Command)) && a.Reboot != ManagedReboot && slices.Contains(rerunStates, state) {
 		advice += notForAssociations
 	}
@@ -180,12 +199,15 @@ func remedyState(i fleet.InvocationEvent) string {
 		return hostBusy
 	}
 
-	// The advice for Failed is to read the output, which helps only if the command ran and wrote some.
-	failedSilently := i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
-	if i.StatusDetails == "Failed" && (i.ResponseCode < 0 || failedSilently) {
+	if i.StatusDetails == "Failed" && (i.ResponseCode < 0 || exitedSilently(i)) {
 		return withoutExit
 	}
 	return i.StatusDetails
+}
+
+// exitedSilently reports whether a command chose an exit code other than 0, and wrote no output.
+func exitedSilently(i fleet.InvocationEvent) bool {
+	return i.StatusDetails == "Failed" && i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
 }
 
 // Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps count as

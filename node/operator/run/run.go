@@ -35,7 +35,8 @@ type Options struct {
 	User    string // account on the hosts; empty is root
 	Comment string
 
-	// DeliverWithin is how long a host may take to start; 0 is DefaultDelivery.
+	// DeliverWithin is how long a host may take to start. 0 is DefaultDelivery, and no time at all for a
+	// host that has been offline for longer than a reboot takes.
 	DeliverWithin time.Duration
 
 	// Concurrency and MaxErrors are a number of hosts or a percentage. Empty is no
@@ -72,6 +73,9 @@ type Command struct {
 	parsed   *document.Document // set by BindDocument
 
 	asSSM bool
+
+	skipsOffline bool                           // do not wait for hosts that have long been offline
+	offline      map[fleet.NodeID]time.Duration // those hosts; set by Send
 }
 
 func newCommand(parameters map[string][]string, o Options) *Command {
@@ -95,7 +99,7 @@ func newCommand(parameters map[string][]string, o Options) *Command {
 	} else {
 		req.TimeoutSeconds = seconds
 	}
-	return &Command{request: req, asSSM: o.AsSSM}
+	return &Command{request: req, asSSM: o.AsSSM, skipsOffline: o.DeliverWithin == 0}
 }
 
 // Document returns a command that runs a stored or built-in document, NAME or
@@ -236,6 +240,8 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 
 // Send signs and sends a bound command. It runs whether or not anyone waits for it.
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
+	c.markOffline(ctx, api)
+
 	var sent ssm.SendCommandResult
 	if err := ops.SendCommand.Call(ctx, api, c.request, &sent); err != nil {
 		return ssm.Command{}, err
