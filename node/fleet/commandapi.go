@@ -129,4 +129,7 @@ type GetCommandOutputRequest struct {
 	InstanceId NodeID    `json:"InstanceId"`
 	StepName   string    `json:"StepName,omitempty"` // absent: all steps, in order
 	Stream     string    `json:"Stream,omitempty"`   // default stdout
+
+	// SoFar asks a host that is still running the command for what it has written. It excludes StepName.
+	SoFar bool `json:"SoFar,omitempty"`
 }

@@ -121,8 +121,7 @@ func (l *live) updateHost(ctx context.Context, store *state.Store, r row) (sends
 
 	h := l.hosts[r.inv.Index]
 	if !r.inv.State.Final() {
-		running := r.inv.State == fleet.InProgress || r.inv.State == fleet.CancelInProgress
-		if running && h == nil {
+		if r.running() && h == nil {
 			l.startHost(ctx, store, r)
 		}
 		return false

@@ -140,6 +140,9 @@ func (h *Handlers) GetCommandOutput(ctx context.Context, c *apicall.Call, req *f
 	if err != nil {
 		return err
 	}
+	if req.SoFar && r.running() {
+		return h.sendOutputSoFar(ctx, c, r, req)
+	}
 
 	detail, err := h.StateWriter.Detail(ctx, r.cmd, r.inv)
 	if err != nil {
@@ -198,9 +201,12 @@ func selectStreams(detail *runcmd.Detail, req *fleet.GetCommandOutputRequest) ([
 		case fleet.StreamStderr:
 			streams = append(streams, &steps[i].Stderr)
 		default:
-			return nil, fleet.Errorf(fleet.Invalid, "the stream must be %s or %s, not %.40q",
-				fleet.StreamStdout, fleet.StreamStderr, req.Stream)
+			return nil, errUnknownStream(req.Stream)
 		}
 	}
 	return streams, nil
+}
+
+func errUnknownStream(name string) error {
+	return fleet.Errorf(fleet.Invalid, "the stream must be %s or %s, not %.40q", fleet.StreamStdout, fleet.StreamStderr, name)
 }

@@ -97,6 +97,40 @@ func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputReq
 	return uint64(n), out.Total, err
 }
 
+// Written is the stored part of one stream.
+type Written struct {
+	Text    string
+	Total   uint64 // bytes that the host produced; 0 if Running
+	Running bool   // the host has not finished, so more may follow
+}
+
+// ReadSoFar returns a stream, also of a host that is still running the command. After an error, it
+// returns the part that has arrived.
+func ReadSoFar(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest) (Written, error) {
+	read := func(soFar bool) (Written, error) {
+		var text strings.Builder
+		req.SoFar = soFar
+		_, total, err := Copy(ctx, api, req, &text)
+		return Written{Text: text.String(), Total: total, Running: soFar}, err
+	}
+	unfinished := func() bool { return Unfinished(ctx, api, req.CommandId, req.InstanceId) != "" }
+
+	// Only a finished host has stored output, and only that is divided into named steps.
+	stored, storedErr := read(false)
+	if fleet.KindOf(storedErr) != fleet.NotFound || req.StepName != "" {
+		return stored, storedErr
+	}
+
+	partial, err := read(true)
+	switch {
+	case fleet.KindOf(err) == fleet.Invalid: // a voter of release 0.6.0
+		return stored, storedErr
+	case unfinished():
+		return partial, err
+	}
+	return read(false) // the host may have finished meanwhile
+}
+
 // Whole returns an invocation with all its stored output. If a stream cannot be read, Whole
 // reports that to the unread callback and keeps the truncated text.
 func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent,
