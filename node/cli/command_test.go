@@ -157,7 +157,7 @@ func TestCommandVerbs(t *testing.T) {
 
 	// output for several hosts.
 	w.check(t, 0, `^node01: hello\nnode02: hello\n$`, `^$`, "command", "output", failed, "node[01-02]")
-	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^note: .*--raw.*\n$`, "command", "output", id, "node01", "node02")
+	w.check(t, 0, `(?m)^node02: \\x1b\]0;owned\\x07 match\nnode02: \\xff$`, `^$`, "command", "output", id, "node01", "node02")
 	w.check(t, 0, `^node01! err match\nnode02! err match\n$`, ``, "command", "output", id, "node[01-02]", "--stderr")
 	w.check(t, 2, `^node01: plain\n`, `node03: command .* was not sent to`, "command", "output", id, "node[01,03]")
 	w.check(t, 0, "^node01: plain\nnode01: =cmd.calc\nnode01: \x1b", ``, "command", "output", id, "node[01]", "--raw")

@@ -191,7 +191,7 @@ func words(line string) []string {
 func TestRunEscapesHostileOutput(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
 	const script = `printf '\033]0;owned\007\nweb9 (1)\n\342\200\256gnp.exe\n\377\n'`
-	if code := w.run(t, "run", "--all", "--", script); code != 0 {
+	if code := w.run(t, "run", "--all", "--", script); code != cmdenv.ExitPart {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	want := "\\x1b]0;owned\\x07\nweb9 (1)\n\\u202egnp.exe\n\\xff\n"

@@ -63,31 +63,49 @@ func (w cueWriter) Write(b []byte) (int, error) {
 	return w.Writer.Write(b)
 }
 
-// A second Ctrl-C, at the prompt, detaches and prints all output of the hosts that have finished.
+// A second Ctrl-C, at the prompt, cancels the user's own command, but only detaches from one that they
+// attached to. Either way, it prints all output of the hosts that have finished.
 func TestSecondInterrupt(t *testing.T) {
 	w, _ := startFleet(t, 2, 1)
 	script := "test $FLEET_NODE_ID = " + w.id(t, "node01") + " || exec sleep 300; seq 30000"
 
-	// The user types nothing. The timer only ends a failing test.
-	keyboard, _ := io.Pipe()
-	hangUp := sync.OnceFunc(func() { _ = keyboard.Close() })
-	defer hangUp()
-	giveUp := time.AfterFunc(time.Minute, hangUp)
-	w.In = keyboard
-	w.InTTY, w.ErrTTY = true, true
+	pressTwice := func(wantCode int, args ...string) {
+		t.Helper()
+		w.stdout.Reset()
+		w.stderr.Reset()
 
-	ctrlC := cmdenv.Interrupted{Signal: os.Interrupt}
-	first, pressFirst := context.WithCancelCause(t.Context())
-	second, pressSecond := context.WithCancelCause(t.Context())
-	w.NewSignalContext = func() (context.Context, context.CancelFunc) { return context.WithCancel(second) }
-	w.Err = cueWriter{w.Err, "1 of 2 done", func() { pressFirst(ctrlC) }}
-	w.Err = cueWriter{w.Err, "[d]etach", func() { pressSecond(ctrlC) }}
+		// The user types nothing. The timer only ends a failing test.
+		keyboard, _ := io.Pipe()
+		hangUp := sync.OnceFunc(func() { _ = keyboard.Close() })
+		defer hangUp()
+		giveUp := time.AfterFunc(time.Minute, hangUp)
+		w.In = keyboard
+		w.InTTY, w.ErrTTY = true, true
 
-	code := execute(first, w.Env, []string{"fleet", "run", "--all", "--", script})
-	if !giveUp.Stop() {
-		t.Error("Ctrl-C did not end the prompt")
+		ctrlC := cmdenv.Interrupted{Signal: os.Interrupt}
+		first, pressFirst := context.WithCancelCause(t.Context())
+		var pressAgain context.CancelCauseFunc
+		w.NewSignalContext = func() (ctx context.Context, stop context.CancelFunc) {
+			ctx, pressAgain = context.WithCancelCause(t.Context())
+			return context.WithCancel(ctx)
+		}
+		w.Err = cueWriter{&w.stderr, "1 of 2 done, 1 running", func() { pressFirst(ctrlC) }}
+		w.Err = cueWriter{w.Err, "[d]etach", func() { pressAgain(ctrlC) }}
+
+		code := execute(first, w.Env, append([]string{"fleet"}, args...))
+		if !giveUp.Stop() {
+			t.Error("Ctrl-C did not end the prompt")
+		}
+		if code != wantCode || !strings.Contains(w.stdout.String(), "\n  30000\n") {
+			t.Errorf("%q: exit %d with %d bytes of output: %s", args, code, w.stdout.Len(), w.stderr.String())
+		}
 	}
-	if code != cmdenv.ExitFailed || !strings.HasSuffix(w.stdout.String(), "\n  30000\n") {
-		t.Errorf("exit %d with %d bytes of output: %s", code, w.stdout.Len(), w.stderr.String())
-	}
+
+	pressTwice(cmdenv.ExitSome, "run", "--all", "--", script)
+	w.check(t, 0, `node02 +mi-\S+ +Cancelled`, ``, "command", "show", "last")
+
+	w.check(t, 0, ``, ``, "run", "--all", "--detach", "--", script)
+	pressTwice(cmdenv.ExitFailed, "command", "attach", "last")
+	w.check(t, 0, `node02 +mi-\S+ +InProgress`, ``, "command", "show", "last")
+	w.check(t, 0, `Cancelled`, ``, "command", "cancel", "last")
 }

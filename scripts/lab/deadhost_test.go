@@ -26,7 +26,6 @@ func TestSystemDeadHost(t *testing.T) {
 	p.lab.Isolate(dead) // otherwise its kernel would close the connections
 	dead.PowerOff()
 
-	const explained = `waiting for host\[?[0-9,-]*3\]?: (not reached yet|no recent heartbeat); until \d\d:\d\d:\d\d`
 	var commands sync.WaitGroup
 	for _, tc := range []struct {
 		line string
@@ -43,7 +42,7 @@ func TestSystemDeadHost(t *testing.T) {
 			began := time.Now()
 			r := p.desk.RunIn(lab.Input{Limit: 4 * time.Minute}, "sh", "-c", "fleet "+tc.line+" 2>&1")
 			t.Logf("fleet %s: %s\n%s", tc.line, time.Since(began).Round(time.Second), r.Stdout)
-			r.Want(tc.code).Has(explained).Has(tc.want)
+			r.Want(tc.code).Has(tc.want)
 			if regexp.MustCompile(`host(2|\[2-3\]) .*offline`).MatchString(r.Stdout) {
 				t.Errorf("fleet %s gave up on the slow host", tc.line)
 			}

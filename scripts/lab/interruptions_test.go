@@ -132,7 +132,7 @@ func TestRunExplainsItself(t *testing.T) {
 	first.Sh(`fleet run --node host2 --shell bash -- 'exec > >(sleep 3; cat); echo result' 2>/dev/null`).OK().Has("^result\n")
 	first.Sh(`fleet run --node host2 -- 'sleep 600 &' >/dev/null`).OK().Has("a background process kept the output open")
 	first.Sh(`fleet run --node host2 -o json -- 'sleep 600 &'`).OK().Has(`"OutputCut": \[`)
-	live.WaitLog(`no new output; waiting for host\[1-3\]`)
+	waitUntil(l, first, "grep -q '^host2: begun' /root/log")
 
 	waitUntil(l, far, "pgrep -fx 'sleep 7102'")
 	far.PowerOff()

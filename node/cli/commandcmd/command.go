@@ -95,15 +95,15 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 				Description: `Shows the results of all hosts, like "fleet run", and waits for missing ones until
 --timeout.
 
-With one NODE, writes that host's stored stdout or stderr and reports any truncation.
-Binary output goes into a file byte for byte; with --raw, so does text, also into a
-pipe. With several hosts or a node set, each line is prefixed with the host name.
+With one NODE, writes that host's stdout or stderr, or what a running host has written
+so far. A file gets the exact bytes; a pipe needs --raw for anything but text. With
+several hosts or a node set, each line is prefixed with the host name.
 
 ` + commandArgHelp + `
 
 Examples:
   fleet command output 6d5f
-  fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b web1 --raw > web1.out
+  fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b web1 > web1.out
   fleet command output 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b 'web[01-20]' --stderr
 
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,

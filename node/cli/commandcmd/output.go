@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -100,7 +99,8 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 	return outcome
 }
 
-// printHost prints the output of one host. It returns ExitPart if some of the output was lost.
+// printHost prints the output of one host. It returns ExitPart if some of the output was lost, or is
+// still to come.
 func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error {
 	req := p.request
 	req.InstanceId = n.InstanceId
@@ -108,15 +108,18 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 
 	// Any byte can show that the output is binary, so read all of it first. If the read fails,
 	// print the part that has arrived.
-	var output strings.Builder
-	kept, total, readErr := run.Copy(ctx, p.api, req, &output)
-	_, writeErr := io.WriteString(p.env.Out, p.format(name, output.String()))
+	output, readErr := run.ReadSoFar(ctx, p.api, req)
+	_, writeErr := io.WriteString(p.env.Out, p.format(name, output.Text))
 	if err := cmp.Or(readErr, writeErr); err != nil {
 		return err
 	}
 
-	if kept < total {
-		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, display.Size(kept), display.Size(total))
+	if output.Running {
+		fmt.Fprintf(p.env.Err, "%s is still running; follow it with: fleet command attach %s\n", name, req.CommandId)
+		return cmdenv.ExitError(cmdenv.ExitPart)
+	}
+	if kept := uint64(len(output.Text)); kept < output.Total {
+		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, display.Size(kept), display.Size(output.Total))
 		if end, err := run.EndOf(ctx, p.api, req); err == nil { // the exit code already reports missing output
 			remoterun.ShowEnd(p.env.Err, name, req.Stream, end)
 		}
@@ -125,7 +128,7 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 
 	// A host eventually stops reading output that a background process holds open. The sizes above
 	// do not show that. As in "fleet run", it is a failure only if the output is binary.
-	if !remoterun.IsBinary(output.String()) {
+	if !remoterun.IsBinary(output.Text) {
 		return nil
 	}
 	cut, err := run.WasCut(ctx, p.api, req.CommandId, n.InstanceId)
@@ -144,6 +147,5 @@ func (p *outputPrinter) format(host, output string) string {
 		prefix := host + remoterun.StreamMarks[p.request.Stream] + " "
 		return p.altered.Prefixed(host, prefix, output, p.raw)
 	}
-	unescaped := p.raw || remoterun.SavesExactly(p.env, output)
-	return p.altered.Verbatim(host, output, unescaped)
+	return p.altered.Verbatim(remoterun.DestinationOf(p.env), host, output, p.raw)
 }

@@ -29,6 +29,8 @@ type Answers struct {
 	sent    bool                  // this process sent the command, so it runs even if the watch fails
 	written map[fleet.NodeID]bool // hosts whose results have been printed
 
+	cancelled bool // the user has cancelled the command at the prompt
+
 	// fetchFull fetches the stored output of a truncated result. It is nil if the start is enough.
 	fetchFull func(fleet.InvocationEvent) fleet.InvocationEvent
 
@@ -75,12 +77,17 @@ func WriteFolded(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
 
 // writeHead writes the heading of a group of results.
 func writeHead(env *cmdenv.Env, w io.Writer, f run.Group, more string) {
-	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
-	fmt.Fprint(w, env.Paint(env.OutTTY, cmdenv.Bold, display.EscapeCell(head)))
+	writeHosts(env, w, f.Hosts)
 	if f.Example.Status != "Success" {
 		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, cmdenv.Red, display.EscapeCell(run.Outcome(f.Example))))
 	}
 	fmt.Fprintln(w, display.EscapeCell(more))
+}
+
+// writeHosts writes the start of a heading, such as "web[01-20] (20)".
+func writeHosts(env *cmdenv.Env, w io.Writer, hosts []string) {
+	head := fmt.Sprintf("%s (%d)", nodeset.Fold(hosts), len(hosts))
+	fmt.Fprint(w, env.Paint(env.OutTTY, cmdenv.Bold, display.EscapeCell(head)))
 }
 
 // writeFold writes the heading of a group, and the output that its hosts share.
@@ -108,19 +115,17 @@ func (a *Answers) withFullOutput(i fleet.InvocationEvent) fleet.InvocationEvent 
 }
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
-// pipe or file. onlyCommand is false if another command's output goes there too.
-func writePlain(env *cmdenv.Env, a *Answers, raw, onlyCommand bool) {
+// pipe or file.
+func writePlain(env *cmdenv.Env, to Destination, a *Answers, raw bool) {
 	for _, i := range a.Final {
 		i = a.withFullOutput(i)
 
-		// Binary data that has a file to itself is saved unescaped, even without --raw.
 		stdout := run.Text(i.Stdout)
-		rawStdout := raw || (onlyCommand && SavesExactly(env, stdout))
-		fmt.Fprint(env.Out, a.altered.Verbatim(nameOf(i), stdout, rawStdout))
+		fmt.Fprint(env.Out, a.altered.Verbatim(to, nameOf(i), stdout, raw))
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStdout)
 
 		rawStderr := raw && !env.ErrTTY
-		fmt.Fprint(env.Err, a.altered.escapeUnless(rawStderr, run.Text(i.Stderr)))
+		fmt.Fprint(env.Err, escapeUnless(rawStderr, run.Text(i.Stderr)))
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStderr)
 
 		// OutputCut means that a background process kept the output open, so its end may be missing.
@@ -173,7 +178,7 @@ func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet
 			} else {
 				a.altered.recordAltered(nameOf(other), run.Text(s.new))
 			}
-			writeDiffLines(env, w, &a.altered, lines, raw)
+			writeDiffLines(env, w, lines, raw)
 		}
 		if s.old.Truncated || s.new.Truncated {
 			fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", display.Size(fleet.MaxEventOutput), s.name)
@@ -184,9 +189,9 @@ func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet
 	}
 }
 
-func writeDiffLines(env *cmdenv.Env, w io.Writer, altered *Alterations, lines []string, raw bool) {
+func writeDiffLines(env *cmdenv.Env, w io.Writer, lines []string, raw bool) {
 	for _, l := range lines {
-		text := altered.escapeUnless(raw, l)
+		text := escapeUnless(raw, l)
 		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
 		case '-':
@@ -204,7 +209,7 @@ func writeStream(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i flee
 	if stream == fleet.StreamStdout {
 		a.altered.recordAltered(nameOf(i), output)
 	}
-	fmt.Fprint(w, prefixLines(indent, a.altered.escapeUnless(raw, output)))
+	fmt.Fprint(w, prefixLines(indent, escapeUnless(raw, output)))
 	noteTruncation(env, w, indent, a, i, stream)
 }
 

@@ -1,19 +1,18 @@
 package remoterun
 
-// Escaping protects the terminal from a host's output, but corrupts binary data. This file decides
+// Escaping protects the terminal from a host's output, but corrupts a copy of it. This file decides
 // when output stays exact, and reports when it did not.
 
 import (
+	"cmp"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"strings"
 	"unicode/utf8"
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
 )
 
 // A sniffer tells binary data from text. Text may have colors, and some bytes of a legacy encoding.
@@ -57,47 +56,61 @@ func IsBinary(output string) bool {
 	return s.binary()
 }
 
-// Alterations records how the printed output differs from what the hosts wrote.
+// Alterations records whether printing has corrupted a result.
 //
-// Only a result counts as corrupted: stdout, or the one stream that the user asked for. Beside it,
-// stderr is a diagnostic, which is escaped like text whatever it contains.
+// A result is stdout, or the one stream that the user asked for. Beside it, stderr is a diagnostic, which
+// is escaped whatever it contains. Text with headings or prefixes is a report, and so is text on a
+// terminal or in a log. Escaping corrupts a report only if the output is binary.
 type Alterations struct {
-	escapedText bool
-	binaryHost  string // the first host whose binary output was altered
+	host string // the first host whose result was corrupted
 }
 
-// Verbatim returns output that is printed without a prefix. It is escaped unless raw is set.
-func (a *Alterations) Verbatim(host, output string, raw bool) string {
-	if !raw {
+// Verbatim returns one host's output, to be printed to stdout without a prefix. If stdout is a copy of
+// it, the output is either exact or recorded as corrupted.
+func (a *Alterations) Verbatim(to Destination, host, output string, raw bool) string {
+	switch {
+	case raw, to == toFile, to != toTerminal && isHarmless(output):
+		return output
+	case to == toPipe:
+		a.host = cmp.Or(a.host, host)
+	default:
 		a.recordAltered(host, output)
 	}
-	return a.escapeUnless(raw, output)
+	return display.Escape(output)
+}
+
+// harmlessControls matches what ordinary text has besides its characters: carriage returns, colors, and
+// erasing the rest of the line.
+var harmlessControls = lazyregexp.New(`\r|\x1b\[[0-9;]*m|\x1b\[K`)
+
+// isHarmless reports whether output is safe in a pipe or log, which often ends at a terminal.
+func isHarmless(output string) bool {
+	text := output
+	if strings.ContainsAny(text, "\r\x1b") { // much faster than the expression
+		text = harmlessControls.ReplaceAllString(text, " ")
+	}
+	return display.Escape(text) == text
 }
 
 // Prefixed returns output as whole lines that start with prefix, so that a host cannot spoof
 // another's output. That alters binary data even if raw is set.
 func (a *Alterations) Prefixed(host, prefix, output string, raw bool) string {
 	a.recordAltered(host, output)
-	return prefixLines(prefix, a.escapeUnless(raw, output))
+	return prefixLines(prefix, escapeUnless(raw, output))
 }
 
-// recordAltered records that a host's output is about to be altered.
+// recordAltered records that a host's output is about to be altered for a report.
 func (a *Alterations) recordAltered(host, output string) {
-	if a.binaryHost == "" && IsBinary(output) {
-		a.binaryHost = host
+	if a.host == "" && IsBinary(output) {
+		a.host = host
 	}
 }
 
-func (a *Alterations) escapeUnless(raw bool, output string) string {
+func escapeUnless(raw bool, output string) string {
 	if raw {
 		return output
 	}
-
-	escaped := display.Escape(output)
-	if escaped != output {
-		a.escapedText = true
-	}
-	return escaped
+	return display.Escape(output)
 }
 
 func prefixLines(prefix, text string) string {
@@ -110,70 +123,18 @@ func prefixLines(prefix, text string) string {
 	return lines.String()
 }
 
-// ReportAlterations explains on stderr how the output of a command was altered. If binary output
-// was, the caller must not exit with 0.
+// ReportAlterations explains on stderr that the output of a command was corrupted. If it was, the caller
+// must not exit with 0.
 func ReportAlterations(env *cmdenv.Env, a *Alterations, id fleet.CommandID) (corrupted bool) {
-	unaltered := a.binaryHost == "" && !a.escapedText
-	if unaltered || discardsOutput(env) {
+	if a.host == "" || discardsOutput(env) {
 		return false
 	}
 
-	if a.binaryHost == "" {
-		if !env.OutTTY { // a terminal shows the escapes, and ignores --raw
-			env.Notes([]string{"control characters or invalid UTF-8 in the output were escaped; use --raw to keep them"})
-		}
-		return false
-	}
-
-	host := display.EscapeCell(a.binaryHost)
-	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, cmdenv.Red, "error:"), host)
+	host := display.EscapeCell(a.host)
+	fmt.Fprintf(env.Err, "%s the output of %s is not plain text, and was altered for display\n", env.Paint(env.ErrTTY, cmdenv.Red, "error:"), host)
 	env.Tellf("  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
 	env.Tellf("  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
 	return true
-}
-
-// SavesExactly reports whether a single host's output goes to stdout unescaped even without --raw.
-// A pipe never qualifies, because it often ends at a terminal.
-func SavesExactly(env *cmdenv.Env, output string) bool {
-	stdout := fileInfo(env.Out)
-	if stdout == nil || !stdout.Mode().IsRegular() {
-		return false
-	}
-
-	// After "> FILE 2>&1" the file is a log, which also gets fleet's own messages.
-	if os.SameFile(stdout, fileInfo(env.Err)) {
-		return false
-	}
-
-	// A few random bytes can pass for text in a legacy encoding, so both are kept.
-	return !utf8.ValidString(output) || IsBinary(output)
-}
-
-func discardsOutput(env *cmdenv.Env) bool {
-	stdout := fileInfo(env.Out)
-
-	// On Windows, os.SameFile cannot tell pipes, consoles and the null device apart.
-	if stdout == nil || stdout.Mode()&fs.ModeCharDevice == 0 || env.OutTTY {
-		return false
-	}
-	null, err := os.Stat(os.DevNull)
-	return err == nil && os.SameFile(stdout, null)
-}
-
-// fileInfo describes the open file behind a stream, or returns nil.
-func fileInfo(w io.Writer) fs.FileInfo {
-	if results, ok := w.(*cmdenv.Results); ok {
-		w = results.W
-	}
-	file, ok := w.(*os.File)
-	if !ok {
-		return nil
-	}
-	info, err := file.Stat()
-	if err != nil {
-		return nil
-	}
-	return info
 }
 
 // nameOf returns the name of a result's host, or its ID if it has none.

@@ -2,6 +2,7 @@ package remoterun
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -46,6 +47,7 @@ func sendForAnswers(env *cmdenv.Env, c *cli.Context, api *client.Client, command
 
 	a := NewAnswers(fleet.CommandID(sent.CommandId))
 	a.sent = true
+	a.Offline = command.Offline()
 	a.expectHosts(command.Nodes)
 	a.expectShell(command.Parameters(), command.Nodes)
 
@@ -60,6 +62,9 @@ func sendForAnswers(env *cmdenv.Env, c *cli.Context, api *client.Client, command
 func Attach(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID) error {
 	cmd, err := run.Get(c.Context, api, id)
 	if err != nil {
+		return err
+	}
+	if err := checkQuiet(env, c, cmd.TargetCount); err != nil {
 		return err
 	}
 
@@ -88,21 +93,24 @@ type viewer struct {
 	api *client.Client
 	raw bool // do not escape output
 
-	table  bool        // the output form is the default one, and not JSON, YAML or names
-	quiet  bool        // print nothing for hosts that succeed
-	stream bool        // print each result as its host finishes
-	live   *liveOutput // nil without --live
+	table  bool // the output form is the default one, and not JSON, YAML or names
+	quiet  bool // print nothing for hosts that succeed
+	stream bool // print each result as its host finishes
+
+	// mayUnfold is set if the results go to a terminal in the default layout; see errUnfold.
+	mayUnfold bool
 
 	screen         sync.Mutex // guards the fields below, and all output until the watch ends
 	a              *Answers
 	progress       *Progress
-	lastEvent      time.Time // when the last event arrived
-	lastCheck      time.Time // fleet time of the last check for offline hosts
-	resultsAtCheck int       // number of results at that check
-	offlineNames   string    // offline hosts last reported to the user
-	waitReported   bool      // a host's reason for waiting has been printed
-	offlineCount   int       // number of offline hosts that are still pending
-	offlineAt      time.Time // fleet time at which they were offline
+	live           *liveOutput // nil unless output is printed as it is written
+	lastEvent      time.Time   // when the last event arrived
+	lastCheck      time.Time   // fleet time of the last check for offline hosts
+	resultsAtCheck int         // number of results at that check
+	offlineNames   string      // offline hosts last reported to the user
+	waitReported   bool        // a host's reason for waiting has been printed
+	offlineCount   int         // number of offline hosts that are still pending
+	offlineAt      time.Time   // fleet time at which they were offline
 	checks         sync.WaitGroup
 }
 
@@ -124,17 +132,19 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *Answers) err
 		v.stream = true // hosts finish minutes apart
 	}
 
+	v.mayUnfold = env.OutTTY && v.table && !v.quiet && !v.stream && !Opt.Diff.Get(c)
+
 	began := env.Now()
 	v.progress = newProgress(env, v.table && !v.quiet, began)
 
 	// Output normally arrives with each host's result. With --live, it is streamed instead. The
-	// progress display needs only the newest output of each running host.
+	// progress display and unfolding need only the newest output of each running host.
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
 		v.live = newLiveOutput(env.Out, v.raw, &a.altered)
 		req.Live = &fleet.LiveOutput{}
 		req.Output = false
-	} else if v.progress.enabled() {
+	} else if v.progress.enabled() || v.mayUnfold {
 		req.Live = &fleet.LiveOutput{Newest: true}
 	}
 
@@ -167,7 +177,13 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 	}
 
 	ended := make(chan error, 1)
-	go func() { ended <- v.watch(ctx, req) }()
+	go func() {
+		err := v.watch(ctx, req)
+		if errors.Is(err, errUnfold) {
+			err = v.watch(ctx, fleet.WatchCommandRequest{CommandId: req.CommandId, Live: &fleet.LiveOutput{}})
+		}
+		ended <- err
+	}()
 
 	err := v.await(ctx, ended, stop)
 	stop(nil) // ends the background checks

@@ -4,6 +4,8 @@ package remoterun
 // result.
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 
 	"fleet/node/cli/cmdenv"
@@ -23,13 +25,16 @@ func (v *viewer) handleEvent(ev fleet.WatchEvent) error {
 
 	host := ev.Invocation
 	switch {
+	case ev.Output != nil && v.unfolds(ev.Output):
+		v.unfold(ev.Output)
+		return errUnfold
 	case ev.Output != nil:
 		v.showOutput(ev.Output)
 	case host == nil:
 		// Only the progress display changes.
 	case host.Final:
 		v.showResult(host)
-	case host.Reason != "" && !v.waitReported:
+	case host.Reason != "" && !v.waitReported && v.env.ErrTTY:
 		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
 		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(host.Name), display.EscapeCell(host.Reason))
@@ -39,8 +44,36 @@ func (v *viewer) handleEvent(ev fleet.WatchEvent) error {
 	return nil
 }
 
-// showOutput prints a running host's output with --live, and otherwise records it for the
-// progress display. The caller holds the screen lock.
+// errUnfold ends a watch that has only samples of the output, so that the next one can stream all of it.
+//
+// A single host's output has nothing to be folded with, so a terminal need not wait for its end. The
+// voter sends the first sample after two seconds, which spares most commands the second watch.
+var errUnfold = errors.New("the output is streamed from now on")
+
+// unfolds reports whether a sample shows that the only host of a command is writing lines of text. The
+// caller holds the screen lock.
+func (v *viewer) unfolds(sample *fleet.OutputPiece) bool {
+	if !v.mayUnfold || v.live != nil || v.a.Counts.TargetCount != 1 || len(v.a.Final) > 0 {
+		return false
+	}
+	hasLines := bytes.ContainsRune(sample.Stdout, '\n') || bytes.ContainsRune(sample.Stderr, '\n')
+	return hasLines && !IsBinary(string(sample.Stdout))
+}
+
+// unfold prints the heading of the sample's host, below which its output then appears as it is
+// written. The caller holds the screen lock.
+func (v *viewer) unfold(sample *fleet.OutputPiece) {
+	v.progress.Clear()
+	clear(v.a.Active)
+	writeHosts(v.env, v.env.Out, []string{cmdenv.FirstOf(sample.Name, string(sample.Next.InstanceId))})
+	fmt.Fprintln(v.env.Out)
+
+	v.live = newLiveOutput(v.env.Out, v.raw, &v.a.altered)
+	v.live.indented = true
+}
+
+// showOutput prints a running host's output if it is streamed. The progress display gets what is not
+// printed, such as a progress bar that never ends its line. The caller holds the screen lock.
 func (v *viewer) showOutput(piece *fleet.OutputPiece) {
 	if v.live == nil {
 		v.a.RecordOutput(piece)
@@ -49,6 +82,11 @@ func (v *viewer) showOutput(piece *fleet.OutputPiece) {
 
 	v.progress.Clear()
 	v.live.add(piece)
+	if v.live.indented && len(v.live.partial) > 0 {
+		v.a.RecordOutput(piece)
+	} else {
+		delete(v.a.Active, piece.Next.InstanceId)
+	}
 }
 
 // showResult prints the result of a finished host, unless results are printed together at the

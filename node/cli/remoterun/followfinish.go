@@ -127,8 +127,11 @@ func (v *viewer) write() {
 		writeDiff(v.env, v.env.Out, v.a, v.raw)
 	case !v.env.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
 		// One host's output goes to a pipe or file, so write it without a heading, as ssh would.
-		onlyCommand := Opt.Canary.Get(v.c) == "" // --canary sends two commands
-		writePlain(v.env, v.a, v.raw, onlyCommand)
+		to := DestinationOf(v.env)
+		if Opt.Canary.Get(v.c) != "" {
+			to = toLog // the output of a second command follows
+		}
+		writePlain(v.env, to, v.a, v.raw)
 	default:
 		WriteFolded(v.env, v.env.Out, v.a, v.raw)
 	}
@@ -160,7 +163,9 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 
 // reportDetached explains a wait that ended before the command did.
 func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
-	if a.sent || a.Counts.TargetCount > 0 {
+	if a.cancelled {
+		env.Tellf("not all hosts have confirmed the cancellation; check with: fleet command show %s\n", a.Command)
+	} else if a.sent || a.Counts.TargetCount > 0 {
 		env.Tellf("the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {

@@ -15,7 +15,7 @@ import (
 	"fleet/node/operator/run"
 )
 
-// Ctrl-C does not stop a command that runs on remote hosts. This file has the loop that waits for
+// One Ctrl-C does not stop a command that runs on remote hosts. This file has the loop that waits for
 // the command's results, and the prompt that lets the user detach, cancel the command or keep
 // waiting. The results arrive in another goroutine, the watch, so output needs viewer.screen.
 
@@ -100,41 +100,74 @@ func (v *viewer) prompt(cause error) signalContextFunc {
 
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
-// cancellation, the wait continues until all hosts have confirmed.
+// cancellation, the wait continues until all hosts have confirmed, or until the next Ctrl-C.
 func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress, cancel func(context.Context) error) signalContextFunc {
-	var interrupted cmdenv.Interrupted
-	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
 	canPrompt := env.InTTY && env.ErrTTY && env.NewSignalContext != nil
-	if !ctrlC || !canPrompt {
+	if !isCtrlC(cause) || !canPrompt || a.cancelled {
 		return nil
 	}
 
-	// Another Ctrl-C detaches. Uncaught, it would kill the process before any result is printed.
+	// Catch another Ctrl-C, or it would kill the process before any result is printed.
 	promptCtx, stop := env.NewSignalContext()
 	defer stop()
+
+	// A user who has only attached to a command wants to stop watching it. It may be someone else's.
+	onCtrlC, ctrlCHint := answerDetach, "Ctrl-C detaches"
+	if a.sent {
+		onCtrlC, ctrlCHint = answerCancel, "Ctrl-C cancels"
+	}
 
 	p.Clear()
 	summary := "no result yet"
 	if a.Counts.TargetCount > 0 {
 		summary = a.Totals()
 	}
-	fmt.Fprintf(env.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
+	fmt.Fprintf(env.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter; %s] ",
+		summary, a.Command, ctrlCHint)
 	answer, answered := readAnswer(promptCtx, env)
+	if !answered {
+		fmt.Fprintln(env.Err)
+		answer = answerDetach // the terminal was closed, or another signal arrived
+		if isCtrlC(context.Cause(promptCtx)) {
+			answer = onCtrlC
+		}
+	}
 
 	switch {
-	case !answered:
-		fmt.Fprintln(env.Err)
+	case strings.HasPrefix(answer, answerDetach):
 		return nil
-	case strings.HasPrefix(answer, "d"):
-		return nil
-	case strings.HasPrefix(answer, "c"):
-		if err := cancel(promptCtx); err != nil {
-			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", display.EscapeCell(err.Error()))
-		} else {
-			fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")
+	case strings.HasPrefix(answer, answerCancel):
+		if a.cancelled = cancelAtPrompt(env, cancel); !a.cancelled && !answered {
+			return nil // the user wants to leave, and readAnswer still holds the input
 		}
 	}
 	return env.NewSignalContext
+}
+
+// The answers to the prompt, besides an empty line.
+const (
+	answerDetach = "d"
+	answerCancel = "c"
+)
+
+// cancelAtPrompt cancels the command and prints the outcome. A key that is pressed repeatedly must
+// not abort the request, so only its timeout ends it.
+func cancelAtPrompt(env *cmdenv.Env, cancel func(context.Context) error) (cancelled bool) {
+	const timeout = 10 * time.Second
+	ctx, stop := context.WithTimeout(context.Background(), timeout)
+	defer stop()
+
+	if err := cancel(ctx); err != nil {
+		fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", display.EscapeCell(err.Error()))
+		return false
+	}
+	fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")
+	return true
+}
+
+func isCtrlC(cause error) bool {
+	interrupted, ok := errors.AsType[cmdenv.Interrupted](cause)
+	return ok && interrupted.Signal == os.Interrupt
 }
 
 // readAnswer returns a typed line in lower case, unless the input or ctx ends first. A read from

@@ -58,6 +58,10 @@ type liveOutput struct {
 	raw     bool
 	altered *Alterations
 
+	// indented selects the layout of a folded result, for one host whose heading has been printed.
+	indented bool
+	inStderr bool // in that layout, the last line was from stderr
+
 	partial  map[hostStream]*bytes.Buffer // output that is not printed yet, because its line has not ended
 	sniffers map[hostStream]sniffer       // statistics of the printed output, which show whether it is binary
 }
@@ -97,7 +101,7 @@ func (l *liveOutput) end(i *fleet.InvocationEvent) {
 	// Line prefixes corrupt binary output, which the user is told afterward. Decide only now
 	// whether it is binary, so that the result does not depend on how the stream was split.
 	if seen := l.sniffers[hostStream{i.InstanceId, fleet.StreamStdout}]; seen.binary() {
-		l.altered.binaryHost = cmp.Or(l.altered.binaryHost, nameOf(*i))
+		l.altered.host = cmp.Or(l.altered.host, nameOf(*i))
 	}
 }
 
@@ -125,7 +129,7 @@ func (l *liveOutput) write(key hostStream, hostName string, output []byte) {
 	}
 }
 
-// printLines prints each line of text after a prefix: "web1: " for stdout, or "web1! " for stderr.
+// printLines prints each line of text, indented or after a prefix: "web1: " for stdout, or "web1! " for stderr.
 func (l *liveOutput) printLines(key hostStream, hostName, text string) {
 	if text == "" {
 		return
@@ -135,9 +139,28 @@ func (l *liveOutput) printLines(key hostStream, hostName, text string) {
 	seen.add(text)
 	l.sniffers[key] = seen
 
-	text = l.altered.escapeUnless(l.raw, text)
+	text = escapeUnless(l.raw, text)
+	if l.indented {
+		l.printIndented(key.stream, text)
+		return
+	}
 	prefix := display.EscapeCell(cmdenv.FirstOf(hostName, string(key.host))) + StreamMarks[key.stream] + " "
 	fmt.Fprint(l.out, prefixLines(prefix, text))
+}
+
+// printIndented prints lines as writeFold does, with a heading before each run of stderr.
+func (l *liveOutput) printIndented(stream, text string) {
+	wasInStderr := l.inStderr
+	l.inStderr = stream == fleet.StreamStderr
+
+	if !l.inStderr {
+		fmt.Fprint(l.out, prefixLines("  ", text))
+		return
+	}
+	if !wasInStderr {
+		fmt.Fprintln(l.out, "  stderr:")
+	}
+	fmt.Fprint(l.out, prefixLines("    ", text))
 }
 
 // shownHosts is how many hosts have a line of their own below the progress.

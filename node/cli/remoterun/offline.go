@@ -151,7 +151,7 @@ func offlineAdvice(hosts string, online bool) string {
 }
 
 // explainUnreached names the hosts that have not accepted the command after a few seconds, unless the
-// progress display does that. It says nothing about running hosts, whose stderr shares the stream.
+// progress display does that. Without a terminal, it names only those that are offline.
 func (v *viewer) explainUnreached(ctx context.Context) (stop func()) {
 	if v.progress.enabled() {
 		return func() {}
@@ -163,7 +163,7 @@ func (v *viewer) explainUnreached(ctx context.Context) (stop func()) {
 		for _, group := range awaited {
 			group.Until = group.Until.Add(-entry.Skew) // see errNotReached
 			reportedElsewhere := v.table               // by reportOffline
-			if group.Cause == run.CauseNotReached || (group.Cause == run.CauseOffline && !reportedElsewhere) {
+			if (group.Cause == run.CauseNotReached && v.env.ErrTTY) || (group.Cause == run.CauseOffline && !reportedElsewhere) {
 				v.notice(cmdenv.WaitText(group, v.api.Time()))
 			}
 		}
@@ -179,9 +179,6 @@ func (v *viewer) explainWait(ctx context.Context) {
 	reported := map[fleet.NodeID]bool{}
 	completed := 0
 
-	// With --live, explain the first pause in the output, unless a progress display names the hosts.
-	explainPause := v.live != nil && !v.progress.enabled()
-
 	for sleep.For(ctx, offlineCheckInterval) {
 		v.screen.Lock()
 		newResults := len(v.a.Final) - completed
@@ -192,10 +189,6 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 
 		open := v.hostsToCheck(reported)
-		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {
-			explainPause = false
-			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", display.EscapeCell(nodeset.Fold(v.a.Busy())))
-		}
 		v.screen.Unlock()
 
 		for _, id := range v.reportMissedHeartbeats(ctx, open) {

@@ -79,6 +79,9 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 		env.Notes([]string{`a host that uninstalls fleet never reports a result; use "fleet unenroll", or --detach and then "fleet node rm"`})
 	}
 
+	if err := checkQuiet(env, c, len(command.Nodes)); err != nil {
+		return err
+	}
 	plan, err := planCanaries(c, api, command)
 	if err != nil {
 		return err

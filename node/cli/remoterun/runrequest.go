@@ -50,6 +50,9 @@ func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, 
 
 // RequestRun hands a bound command to the voters, and shows its results once it is approved.
 func RequestRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
+	if err := checkQuiet(env, c, len(command.Nodes)); err != nil {
+		return err
+	}
 	task, err := command.Task(c.Context, api)
 	if err != nil {
 		return err
@@ -81,6 +84,7 @@ func RequestRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *ru
 	}
 
 	a := NewAnswers(sent)
+	a.sent = true
 	a.expectHosts(command.Nodes)
 	a.expectShell(command.Parameters(), command.Nodes)
 	return Follow(env, c, api, a)
