@@ -22,9 +22,9 @@ func QuietFlag() []cli.Flag {
 	return []cli.Flag{Opt.Quiet.Define("do not report which hosts the command is waiting for", "q")}
 }
 
-// WhileWaiting prints text unless the returned function is called within e.Patience.
+// WhileWaiting prints text at a terminal, unless the returned function is called within e.Patience.
 func (e *Env) WhileWaiting(c *cli.Context, text string) (finished func()) {
-	if e.Patience == 0 || Opt.Quiet.Get(c) {
+	if e.Patience == 0 || !e.ErrTTY || Opt.Quiet.Get(c) {
 		return func() {}
 	}
 
@@ -49,8 +49,8 @@ func (e *Env) explainWaits(c *cli.Context, api *client.Client) {
 	c.Context = run.WithWaitNotices(c.Context, run.WaitNotices{After: e.Patience, Notify: log.notify})
 }
 
-// A waitLog explains the first long wait or, at a terminal, that of each command. After that, it
-// reports only hosts that go offline, once each.
+// A waitLog explains the first long wait of each command at a terminal. Otherwise, it reports only hosts
+// that go offline, once each.
 type waitLog struct {
 	env *Env
 	now func() time.Time // fleet time
@@ -64,7 +64,7 @@ func (l *waitLog) notify(id fleet.CommandID, awaited []run.Awaited) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	isFirst := l.explained == "" || (l.env.ErrTTY && l.explained != id)
+	isFirst := l.env.ErrTTY && l.explained != id
 	l.explained = id
 	for _, group := range awaited {
 		switch {

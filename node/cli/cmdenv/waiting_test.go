@@ -19,7 +19,7 @@ func TestWaitLog(t *testing.T) {
 		next    = "waiting for 2000 hosts: not finished yet\n"
 	)
 
-	for terminal, want := range map[bool]string{false: first + offline, true: first + offline + next} {
+	for terminal, want := range map[bool]string{false: offline, true: first + offline + next} {
 		var stderr strings.Builder
 		log := &waitLog{env: &Env{Err: &stderr, ErrTTY: terminal}, now: func() time.Time { return now }}
 		log.notify("a", []run.Awaited{group(run.CauseRunning, 30*time.Minute, "web1", "web2"), group(run.CauseQueued, 0, "db1")})
