@@ -63,7 +63,7 @@ hosts selected now once they agree, even if you have detached; offline hosts are
 unless you pass --deliver-within.
 
 The command keeps running if the client exits. On a terminal, Ctrl-C asks whether to
-cancel or detach; otherwise it detaches. Reattach with "fleet command attach".
+cancel or detach, and a second Ctrl-C cancels. Reattach with "fleet command attach".
 
 Examples:
   fleet run --all -- uname -r
@@ -78,7 +78,7 @@ Examples:
   fleet run db1 --request db-admin --reason 'stuck vacuum' -- systemctl restart postgresql
 
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
-3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
+3 no quorum, 4 permission denied, 5 step skipped or output incomplete, 64 usage error`,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
 			remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
@@ -107,7 +107,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 // sendFlags returns the flags that control how a command is sent.
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
-		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that do not receive the command within `DURATION`, or do not start it within that time of their turn (default 60s)"),
+		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that do not receive the command within `DURATION`, or do not start it within that time of their turn (default 60s; no wait for a host that has been offline for 10m)"),
 		remoterun.Opt.Detach.Define("print the command ID and do not wait for results"),
 		cmdenv.Opt.DryRun.Define("list the target hosts without running anything"),
 		cmdenv.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),

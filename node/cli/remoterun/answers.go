@@ -36,7 +36,6 @@ type Answers struct {
 
 	incomplete bool        // some output is missing, which changes the exit code
 	altered    Alterations // how the printed output differs from what the hosts wrote
-	bashSyntax string      // the construct for which fleet chose bash, if it did
 
 	// patience is how long to keep watching while no voter responds.
 	patience time.Duration

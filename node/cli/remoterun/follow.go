@@ -49,7 +49,6 @@ func sendForAnswers(env *cmdenv.Env, c *cli.Context, api *client.Client, command
 	a.sent = true
 	a.Offline = command.Offline()
 	a.expectHosts(command.Nodes)
-	a.expectShell(command.Parameters(), command.Nodes)
 
 	a.expectReboot(sent.DocumentName, command.Parameters())
 	if a.Reboot == run.ManagedReboot && !cmdenv.Opt.Quiet.Get(c) {
@@ -70,7 +69,6 @@ func Attach(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.Comman
 
 	a := NewAnswers(id)
 	a.expectReboot(cmd.DocumentName, cmd.Parameters)
-	a.expectShell(cmd.Parameters, nil)
 	return Follow(env, c, api, a)
 }
 

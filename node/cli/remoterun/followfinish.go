@@ -65,7 +65,6 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 	})
 	// Output is escaped for safety, which can corrupt binary data. Report that even if printing failed.
 	corrupted := ReportAlterations(v.env, &a.altered, a.Command)
-	noteChosenShell(v.env, a)
 
 	switch {
 	case printErr != nil:

@@ -72,14 +72,12 @@ func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 
 // Launch sends a bound command and follows it, on the canaries first if there are any.
 func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
-	if command.RebootKind() == run.ScriptedReboot && !cmdenv.Opt.Quiet.Get(c) {
-		env.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
-	}
 	if command.Uninstalls() && !cmdenv.Opt.Quiet.Get(c) {
 		env.Notes([]string{`a host that uninstalls fleet never reports a result; use "fleet unenroll", or --detach and then "fleet node rm"`})
 	}
 
-	if err := checkQuiet(env, c, len(command.Nodes)); err != nil {
+	hasOutput := !cmdenv.Opt.DryRun.Get(c) && command.RebootKind() != run.ManagedReboot
+	if err := checkQuiet(env, c, len(command.Nodes)); err != nil && hasOutput {
 		return err
 	}
 	plan, err := planCanaries(c, api, command)

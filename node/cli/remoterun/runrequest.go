@@ -86,7 +86,6 @@ func RequestRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *ru
 	a := NewAnswers(sent)
 	a.sent = true
 	a.expectHosts(command.Nodes)
-	a.expectShell(command.Parameters(), command.Nodes)
 	return Follow(env, c, api, a)
 }
 

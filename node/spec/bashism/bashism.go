@@ -52,14 +52,3 @@ func TypedLines(lines []string) []string {
 	}
 	return slices.Concat([]string{Typed(lines[0])}, lines[1:])
 }
-
-// SwitchedFor returns the construct for which Switch changed a script, or "" if it changed none.
-// The script is one of lines, because a wrapper may precede it.
-func SwitchedFor(lines []string) string {
-	for i, line := range lines {
-		if Typed(line) != line {
-			return Find(strings.Join(TypedLines(lines[i:]), "\n"))
-		}
-	}
-	return ""
-}
