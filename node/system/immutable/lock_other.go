@@ -1,0 +1,5 @@
+//go:build !linux && !darwin
+
+package immutable
+
+func lockOf(string) (_ lock, locked bool) { return lock{}, false }
