@@ -126,7 +126,6 @@ func (d *destination) swap(e *entry) error {
 	if err != nil {
 		return err
 	}
-	d.noteReplacedLink(dir, name)
 	if err := dir.Remove(name); err != nil {
 		return pathError(dir, name, err)
 	}
@@ -158,10 +157,10 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	if err != nil {
 		return err
 	}
-	if old == nil {
-		d.noteReplacedLink(dir, name)
-	} else if err := errors.Join(d.noteLostPrivileges(dir, name, old, info), private.CopyAttributes(old, f), old.Close()); err != nil {
-		return err
+	if old != nil {
+		if err := errors.Join(private.CopyAttributes(old, f), old.Close()); err != nil {
+			return err
+		}
 	}
 	if err := dir.Chtimes(d.partialName(name), time.Time{}, time.Unix(e.Modified, 0)); err != nil {
 		return err
@@ -243,10 +242,6 @@ func (d *destination) updatePermissions(e *entry, dir *os.Root, name string) (ch
 
 	if want.hasOwnerOf(info) {
 		want.uid, want.gid = unset, unset // even a chown to the same owner drops file capabilities
-	} else if e.Kind == kindFile {
-		if err := d.noteLostPrivileges(dir, name, f, info); err != nil {
-			return false, err
-		}
 	}
 	return true, want.apply(f)
 }

@@ -39,10 +39,11 @@ func TestStagedFolderIsRelayed(t *testing.T) {
 
 func TestDeleteNeedsACompleteSource(t *testing.T) {
 	from := t.TempDir()
+	writeTree(t, from, tree{"f": ""})
 	testcheck.NoError(t, syscall.Mkfifo(from+"/pipe", 0o600))
 	_, err := Scan(t.Context(), []string{from}, Rules{Delete: true}, nil)
 	wantError(t, err, "exclude it")
-	_, err = Scan(t.Context(), []string{from}, Rules{Delete: true, Exclude: []string{"pipe"}}, nil)
+	_, err = Scan(t.Context(), []string{from}, Rules{Delete: true, Exclude: []string{"pipe"}}, func(_, _ int64) {})
 	testcheck.NoError(t, err)
 }
 

@@ -19,7 +19,7 @@ func TestPathsAsInRsync(t *testing.T) {
 			n, reference := newNetwork(t, 1, 1), t.TempDir()
 			writeTree(t, n.from, tree{"f": "f", "d/.g": "g", "d/sub/h": "h", "d/l": "-> sub", "e/sub/i": "i"})
 			for _, dir := range []string{n.hosts[0].dir, reference} {
-				writeTree(t, dir, tree{"folder/kept": "kept", "folder/f": "-> kept", "link": "-> folder"})
+				writeTree(t, dir, tree{"folder/kept": "kept", "folder/f": "old", "link": "-> folder"})
 			}
 			rsync := exec.Command("rsync", append(append([]string{"-rl", "--mkpath"}, sources...), reference+"/"+destination)...)
 			rsync.Dir, n.order.Destination = n.from, destination
@@ -54,7 +54,7 @@ func TestOwnerAndMode(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("requires root")
 	}
-	old := permissions{7, 8, 0o2750}
+	old := permissions{7, 8, 0o750}
 	for name, c := range map[string]struct {
 		content, owner, mode string
 		sticky               bool

@@ -14,9 +14,10 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-)
 
-const maxLinks = 40 // in one path
+	"fleet/node/system/immutable"
+	"fleet/node/system/safelink"
+)
 
 var errReplaced = errors.New("the file or folder was replaced during the copy")
 
@@ -39,7 +40,7 @@ func pathError(dir *os.Root, name string, err error) error {
 	if dir != nil {
 		name = filepath.Join(dir.Name(), name)
 	}
-	return fmt.Errorf("%s: %w", name, err)
+	return immutable.Explain(fmt.Errorf("%s: %w", name, err), name)
 }
 
 func kindName(info fs.FileInfo) string {
@@ -88,22 +89,10 @@ func openUnchecked(path string) (*os.File, fs.FileInfo, error) {
 
 // openChild opens a folder, and follows no link.
 func openChild(dir *os.Root, name string) (*os.Root, error) {
-	before, err := dir.Lstat(name)
-	if err != nil {
-		return nil, err
+	if info, err := dir.Lstat(name); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("it is %s, not a folder", kindName(info))
 	}
-	if !before.IsDir() {
-		return nil, fmt.Errorf("it is %s, not a folder", kindName(before))
-	}
-
-	child, err := dir.OpenRoot(name + "/.") // "/." avoids blocking if the folder was just replaced with a FIFO
-	if err != nil {
-		return nil, err
-	}
-	if info, err := child.Stat("."); err != nil || !os.SameFile(before, info) {
-		return nil, errors.Join(cmp.Or(err, errReplaced), child.Close())
-	}
-	return child, nil
+	return safelink.OpenChild(dir, name)
 }
 
 func isFolder(dir *os.Root, name string) bool {
@@ -126,87 +115,44 @@ func readNames(dir *os.Root) ([]string, error) {
 // folderMaker creates a missing folder of a path.
 type folderMaker func(dir *os.Root, name string, last bool) error
 
-// resolve opens the folder that contains an absolute path, and returns the name in it, which
-// is not a link. It follows only links that no other user controls. If mkdir is not nil, it
-// creates missing folders.
+// resolve opens the folder that contains an absolute path, and returns the name in it, after following
+// the links that are safe. If mkdir is not nil, it creates missing folders.
 func resolve(path string, mkdir folderMaker) (*os.Root, string, error) {
-	for range maxLinks {
-		dir, name, redirect, err := descend(path, mkdir)
-		if err != nil {
-			return nil, "", err
-		}
-		if redirect == "" {
-			return dir, name, nil
-		}
-		path = redirect
-	}
-	return nil, "", pathError(nil, path, syscall.ELOOP)
-}
-
-// descend is one pass of resolve, from the top of the file system. If it meets a link, it leaves
-// nothing open and returns only redirect: the path with that link replaced by its target.
-func descend(path string, mkdir folderMaker) (dir *os.Root, name, redirect string, err error) {
-	top := filepath.VolumeName(path) + string(filepath.Separator)
-	dir, err = os.OpenRoot(top)
+	path, err := safelink.Resolve(path)
 	if err != nil {
-		return nil, "", "", err
+		return nil, "", err
+	}
+	top := filepath.VolumeName(path) + string(filepath.Separator)
+	dir, err := os.OpenRoot(top)
+	if err != nil {
+		return nil, "", err
 	}
 
-	rest := strings.Split(strings.TrimPrefix(filepath.Clean(path), top), string(filepath.Separator))
+	rest := strings.Split(strings.TrimPrefix(path, top), string(filepath.Separator))
 	for {
-		name = cmp.Or(rest[0], ".") // empty if the path is the top itself
+		name := cmp.Or(rest[0], ".") // empty if the path is the top itself
 		rest = rest[1:]
 		last := len(rest) == 0
 
-		target, err := readSafeLink(dir, name)
+		_, err := dir.Lstat(name)
 		if errors.Is(err, fs.ErrNotExist) && mkdir != nil {
 			err = mkdir(dir, name, last)
 		}
-		switch {
-		case err != nil:
+		if err != nil {
 			_ = dir.Close() // read-only
-			return nil, "", "", pathError(dir, name, err)
-		case target != "":
-			_ = dir.Close() // read-only
-			return nil, "", filepath.Join(target, filepath.Join(rest...)), nil
-		case last:
-			return dir, name, "", nil
+			return nil, "", pathError(dir, name, err)
+		}
+		if last {
+			return dir, name, nil
 		}
 
 		child, err := openChild(dir, name)
 		_ = dir.Close() // read-only
 		if err != nil {
-			return nil, "", "", pathError(dir, name, err)
+			return nil, "", pathError(dir, name, err)
 		}
 		dir = child
 	}
-}
-
-// readSafeLink returns the absolute target of a link that is safe to follow, or "" for anything but a link.
-func readSafeLink(dir *os.Root, name string) (target string, err error) {
-	info, err := dir.Lstat(name)
-	if err != nil {
-		return "", err
-	}
-	if info.Mode().Type() != fs.ModeSymlink {
-		return "", nil
-	}
-	parent, err := dir.Stat(".")
-	if err != nil {
-		return "", err
-	}
-
-	// In a sticky folder such as /tmp, users cannot replace each other's links.
-	othersCanReplace := parent.Mode()&0o022 != 0 && parent.Mode()&fs.ModeSticky == 0
-	if !trusted(info) || !trusted(parent) || othersCanReplace {
-		return "", errors.New("refusing to follow a symbolic link that another user controls; use the path that it points to")
-	}
-
-	target, err = dir.Readlink(name)
-	if err == nil && !filepath.IsAbs(target) {
-		target = filepath.Join(dir.Name(), target)
-	}
-	return target, err
 }
 
 // openFolder resolves a path and opens it as a folder.

@@ -26,6 +26,13 @@ type listing struct {
 	moreNotes int    // notes beyond maxNotes, which are only counted
 	mode      uint32 // for a destination folder that must be created; 0 until mergeMode sets it
 	omitted   omissions
+	current   found // in the source that is being listed
+}
+
+// found says what a source has, apart from what is excluded.
+type found struct {
+	folder bool
+	files  bool // or links
 }
 
 // tolerate lets a collection continue without a file that cannot be read.
@@ -116,7 +123,7 @@ func (l *listing) locate(source string) (*os.Root, string, error) {
 	return locateOnClient(source)
 }
 
-// locateOnHost follows only the links that no other user controls, because the agent runs as root.
+// locateOnHost follows only the links that are safe, because the agent runs as root.
 func locateOnHost(source string) (*os.Root, string, error) {
 	dir, name, err := resolve(source, nil)
 
@@ -189,6 +196,7 @@ func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error 
 	if info.IsDir() {
 		return l.addContents(ctx, dir, name, as)
 	}
+	l.current.files = true
 	return context.Cause(ctx)
 }
 
@@ -225,6 +233,7 @@ func leavesFolder(target string) bool {
 // addContents lists everything in the folder name of parent, below the path as in the manifest.
 func (l *listing) addContents(ctx context.Context, parent *os.Root, name, as string) error {
 	l.folders = true
+	l.current.folder = true
 	dir, err := openChild(parent, name)
 	if err != nil {
 		return pathError(parent, name, err)

@@ -48,42 +48,46 @@ func giveCapability(t *testing.T, path string) {
 	}
 }
 
-// A copy and its dry run both name what the replaced file had, and the new one lacks.
-func TestLossesAreNoted(t *testing.T) {
-	must := testcheck.NoError
+// A copy and its dry run both refuse to drop privileges, unless a mode is given.
+func TestPrivilegesAreNotLostByAccident(t *testing.T) {
+	setuid := func(t *testing.T, path string) { testcheck.NoError(t, os.Chmod(path, 0o755|os.ModeSetuid)) }
 	for name, c := range map[string]struct {
-		old     tree
-		prepare func(t *testing.T, path string)
-		owner   string
-		want    string // in the only note; "" if there is none
+		old, owner, mode string
+		prepare          func(t *testing.T, path string)
+		refusal, note    string
 	}{
-		"a plain file":  {old: tree{"f": "old"}},
-		"capabilities":  {old: tree{"f": "old"}, prepare: giveCapability, want: "cap_net_bind_service=ep"},
-		"a new owner":   {old: tree{"f": "new"}, prepare: giveCapability, owner: "7", want: "cap_net_bind_service=ep"},
-		"same content":  {old: tree{"f": "new"}, prepare: giveCapability},
-		"symbolic link": {old: tree{"f": "-> shared", "shared": "old"}, want: `"shared"`},
-		"setuid": {old: tree{"f": "old"}, want: "4755", prepare: func(t *testing.T, path string) {
-			must(t, os.Chmod(path, 0o755|os.ModeSetuid))
-		}},
+		"capabilities":          {old: "old", prepare: giveCapability, refusal: "cap_net_bind_service=ep"},
+		"a new owner":           {old: "new", prepare: giveCapability, owner: "7", refusal: "cap_net_bind_service=ep"},
+		"same content":          {old: "new", prepare: giveCapability},
+		"accepted capabilities": {old: "old", prepare: giveCapability, mode: "0644", note: "cap_net_bind_service=ep"},
+		"setuid":                {old: "old", prepare: setuid, refusal: "add --mode 0755"},
+		"accepted setuid":       {old: "old", prepare: setuid, mode: "0755"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newNetwork(t, 1, 1)
 			h := n.hosts[0]
 			writeTree(t, n.from, tree{"f": "new"})
-			writeTree(t, h.dir, c.old)
-			if c.prepare != nil {
-				c.prepare(t, h.dir+"/f")
-			}
-			n.order.Owner = c.owner
+			writeTree(t, h.dir, tree{"f": c.old})
+			c.prepare(t, h.dir+"/f")
+			n.order.Owner, n.order.Mode = c.owner, c.mode
 
 			for run, do := range []func(...string){n.preview, n.copy} {
 				do("f")
 
-				must(t, h.err)
-				got := strings.Join(h.report.Notes, "\n")
-				if !strings.Contains(got, c.want) || len(h.report.Notes) != min(len(c.want), 1) {
-					t.Errorf("run %d has the notes %q, want %q", run, got, c.want)
+				if c.refusal != "" {
+					wantError(t, h.err, c.refusal)
+					wantTree(t, h.dir, tree{"f": c.old})
+					continue
 				}
+				testcheck.NoError(t, h.err)
+				got := strings.Join(h.report.Notes, "\n")
+				if !strings.Contains(got, c.note) || len(h.report.Notes) != min(len(c.note), 1) {
+					t.Errorf("run %d has the notes %q, want %q", run, got, c.note)
+				}
+			}
+
+			if info, _ := os.Stat(h.dir + "/f"); c.mode != "" && info.Mode()&os.ModeSetuid != 0 {
+				t.Errorf("the new content has the mode %s, want no setuid bit", info.Mode())
 			}
 		})
 	}

@@ -14,10 +14,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
 	"fleet/node/system/disk"
+	"fleet/node/system/immutable"
 	"fleet/node/system/selinux"
 )
 
@@ -66,6 +68,11 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 			}
 			return nil
 		}
+
+		// Fail before any data is sent, and before other files are replaced.
+		if immutable.Check(filepath.Join(dir.Name(), name)) != nil {
+			return syscall.EPERM // pathError names the cause
+		}
 	}
 
 	f, err := d.createPartial(e, dir, d.partialName(name), replaces)
@@ -92,6 +99,11 @@ func (d *destination) canKeep(ctx context.Context, e *entry, old *os.File, info 
 	if hasOtherLinks && d.want.withDefaultsFrom(e, info) != permissionsOf(info) {
 		return false
 	}
+	return d.hasContent(ctx, e, old, info)
+}
+
+// hasContent reports whether an existing file has the content of an entry.
+func (d *destination) hasContent(ctx context.Context, e *entry, old *os.File, info fs.FileInfo) bool {
 	return info.Size() == e.Size && d.verify(ctx, e, old) == nil
 }
 

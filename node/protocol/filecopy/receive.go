@@ -22,6 +22,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/system/safelink"
 	"fleet/node/transport"
 )
 
@@ -223,13 +224,9 @@ func (r *receiver) inspect(ctx context.Context, d *destination) error {
 // openDestination creates the folder that the manifest's paths are relative to. If a dry run
 // finds it missing, it reports everything as new and returns nil.
 func (r *receiver) openDestination(m *Manifest, want permissions) (*destination, error) {
-	// The last component is the new name of a single file, unless it names a folder.
-	folder, name := filepath.Split(r.Destination)
-	info, err := os.Stat(r.Destination)
-	existingFolder := err == nil && info.IsDir()
-	namesFolder := existingFolder || name == "." || name == ".."
-	if !m.Single || namesFolder {
-		folder, name = r.Destination, ""
+	folder, name, err := r.splitDestination(m)
+	if err != nil {
+		return nil, err
 	}
 
 	base, err := openFolder(folder, func(dir *os.Root, name string, last bool) error {
@@ -262,6 +259,22 @@ func (r *receiver) openDestination(m *Manifest, want permissions) (*destination,
 	d.store = r.Store
 	d.report = &r.report
 	return d, nil
+}
+
+// splitDestination returns the folder to copy into, and the new name of a single file, if the destination
+// gives one. If that name is a link, the result is the link's target.
+func (r *receiver) splitDestination(m *Manifest) (folder, name string, _ error) {
+	_, name = filepath.Split(r.Destination)
+	info, err := os.Stat(r.Destination)
+	existingFolder := err == nil && info.IsDir()
+	namesFolder := existingFolder || name == "" || name == "." || name == ".."
+	if !m.Single || namesFolder {
+		return r.Destination, "", nil
+	}
+
+	file, err := safelink.Resolve(r.Destination)
+	folder, name = filepath.Split(file)
+	return folder, name, err
 }
 
 // A fetchFunc requests the manifest or chunks over a connection to one sender. It returns a

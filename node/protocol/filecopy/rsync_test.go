@@ -67,7 +67,7 @@ func compareWithRsync(t *testing.T, from, old tree, rules Rules, sources ...stri
 	if n.copy(sources...); fmt.Sprint(h.err) != fmt.Sprint(predicted.err) {
 		t.Errorf("got %v, but %v in the dry run", h.err, predicted.err)
 	}
-	if errors.Is(h.err, errFolderOverLink) && !rules.Delete { // rsync replaces the link
+	if errors.Is(h.err, errOverLink) && !rules.Delete { // rsync replaces the link
 		wantTree(t, h.dir+"/to", old)
 		return
 	}
@@ -119,7 +119,7 @@ func TestPatternsAsInRsync(t *testing.T) {
 
 func TestDeleteAsInRsync(t *testing.T) {
 	needRsync(t)
-	from := tree{"f": "f", "d/g": "g", "d/sub/h": "h", "d/l": "-> sub", "d/new.log": "", "e/sub/i": "i", "empty": "/"}
+	from := tree{"f": "f", "d/g": "g", "d/sub/h": "h", "d/l": "-> sub", "d/new.log": "", "e/sub/i": "i"}
 	for name, c := range map[string]struct {
 		sources string
 		old     tree
@@ -128,7 +128,6 @@ func TestDeleteAsInRsync(t *testing.T) {
 		"a named folder":        {"d f", tree{"x": "", "d/x": ""}},
 		"one file":              {"f", tree{"x": ""}},
 		"merged folders":        {"d/ e/ f", tree{"f": "f", "sub/i": "i", "sub/x": ""}},
-		"an empty source":       {"empty/", tree{"x/y": "", "z.log": ""}},
 		"no destination":        {"d/", nil},
 		"excluded files":        {"d/", tree{"new.log": "old", "x/y/z.log": "", "x/y/z": ""}},
 		"links":                 {"d", tree{"x/y": "", "d/x": "-> ../x", "d/sub": "-> ../x"}},

@@ -14,6 +14,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"fleet/node/fleet"
 )
@@ -53,8 +54,14 @@ func Scan(ctx context.Context, paths []string, rules Rules, progress func(read, 
 func (s *Source) scan(ctx context.Context, paths []string, progress func(read, total int64)) (err error) {
 	l := &listing{Source: s, index: map[string]int{}}
 	for _, p := range paths {
+		l.current = found{}
 		if err := l.tolerate(l.addSource(ctx, p)); err != nil {
 			return err
+		}
+		if s.deletes && l.current.folder && !l.current.files {
+			// A failed build leaves such a folder.
+			return fleet.Errorf(fleet.Invalid, "%s has no files to copy, so --delete would empty its destination on every host", p).
+				WithHint("if you intend that, add a placeholder: touch %q", filepath.Join(p, ".keep"))
 		}
 	}
 	if !l.folders && len(l.list) == 0 && s.exclude != nil {

@@ -68,7 +68,7 @@ func (d *destination) planReplacements(ctx context.Context, preview *Report) err
 		}
 	}
 	d.staged = staged
-	return nil
+	return d.checkPrivacy(ctx)
 }
 
 // compare returns the change to one entry. Only a dry run looks for updates here, because a real
@@ -90,7 +90,7 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	endangersSystem := onlyOneIsFolder && isRoot(dir)
 
 	// A link in a collection's folder came from the host, in an earlier collection.
-	folderOverLink := old.Mode().Type() == fs.ModeSymlink && e.Kind == kindFolder
+	replacesLink := old.Mode().Type() == fs.ModeSymlink && e.Kind != kindLink
 	mayReplaceLink := d.deletion != nil || d.omitted != nil
 
 	switch {
@@ -99,14 +99,17 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	case old.IsDir() && e.Kind != kindFolder:
 		report := cmp.Or(preview, &Report{}) // outside a dry run, the list is discarded
 		return changeReplace, d.checkFolderCanGo(ctx, e, dir, name, report)
-	case folderOverLink && !mayReplaceLink:
-		return "", errFolderOverLink
+	case replacesLink && !mayReplaceLink:
+		return "", overLinkError(e, filepath.Join(dir.Name(), name))
 	case !old.IsDir() && e.Kind == kindFolder:
-		if preview != nil {
-			d.noteReplacedLink(dir, name)
-		}
 		return changeReplace, nil
-	case preview == nil:
+	case e.Kind == kindFile:
+		if err := d.checkPrivileges(ctx, e, dir, name); err != nil {
+			return "", err
+		}
+	}
+
+	if preview == nil {
 		return changeNone, nil
 	}
 	return d.previewUpdate(ctx, e, dir, name, old)
@@ -128,18 +131,10 @@ func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root,
 			return "", err
 		}
 		if f == nil { // for example, a file replaces a link
-			d.noteReplacedLink(dir, name)
 			return changeUpdate, nil
 		}
 		defer f.Close()
-
-		sameContent := old.Size() == e.Size && d.verify(ctx, e, f) == nil
-		if !sameContent || !d.want.withDefaultsFrom(e, old).hasOwnerOf(old) {
-			if err := d.noteLostPrivileges(dir, name, f, old); err != nil {
-				return "", err
-			}
-		}
-		same = samePermissions && sameContent
+		same = samePermissions && d.hasContent(ctx, e, f, old)
 	default: // a folder, whose contents have entries of their own
 		same = samePermissions
 	}
