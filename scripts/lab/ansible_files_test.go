@@ -37,7 +37,7 @@ func TestAnsibleFile(t *testing.T) {
 		copied("emptied", "echo a >f", "", ""),
 		copied("another owner", "echo a >f; chown 71 f; chmod 400 f", "b", ""),
 		copied("only the mode", "printf b >f", "b", ", mode: '0600'"),
-		copied("link", "echo a >g; ln -s g f", "b", ""),
+		but(copied("link", "echo a >g; ln -s g f", "b", ""), "f 777 0 g g 644 0 b", "", "Ansible replaces the link"),
 		copied("hard link", "echo a >g; ln g f", "b", ""),
 		but(copied("rejected", "echo a >f", "b", ", validate: 'grep a %s'"), "f 644 0 a$", "not changed", ""),
 		{name: "no parent", fleet: "path: /srv/t/d/f, content: b", ansible: "dest: /srv/t/d/f, content: b", fails: "does not exist"},
@@ -72,7 +72,7 @@ func TestAnsibleLine(t *testing.T) {
 		{name: "nothing to remove", fleet: add + ", state: absent"},
 		{name: "CRLF", setup: `printf 'a\r\nk=1\r\n' >f`, fleet: set, want: "f 644 0 a^M$ k=2^M$", differs: "Ansible mixes line endings"},
 		{name: "line does not match", setup: `printf 'x\nx\n' >f`, fleet: add + ", regexp: x", want: "f 644 0 k=2$ k=2$", differs: "Ansible replaces one more in each run"},
-		{name: "link", setup: "touch g; ln -s g f", fleet: add, want: "f 777 0 g g 644 0", fails: "symbolic link", differs: "Ansible follows the link"},
+		{name: "link", setup: "touch g; ln -s g f", fleet: add},
 	}}.run(t)
 }
 

@@ -96,12 +96,13 @@ func TestEdits(t *testing.T) {
 	r := newSiteRig(t, "printf 'BEGIN\nmine\n' >etc/f; ln -s f etc/l")
 	r.fails("repair the markers", block+"path: @/f, block: x")
 	r.fails("every user can read", "block path: @/f, block: '{{ssm-secure:/key}}'")
-	r.fails("symbolic link", "line path: @/l, line: x")
 	r.fails("does not exist", "line path: @/new, line: x")
 	r.fails("line is required", "line path: @/f, regexp: x")
 	r.fails("input regexp", "line path: @/f, line: x, regexp: '('")
 	r.succeeds("line path: @/new, line: x, create: true", "line path: @/none/f, line: x, state: absent")
 	r.want("etc/new", "-rw-r--r-- 0:0 x\n")
+	r.succeeds("line path: @/l, line: x")
+	r.want("etc/f", "-rw-r--r-- 0:0 BEGIN\nmine\nx\n")
 }
 
 func TestTree(t *testing.T) {

@@ -18,7 +18,7 @@ func TestSysctl(t *testing.T) {
 	r.converges(ensureSysctl, rigInputs{"name": "net.a", "state": "absent"}, r.tree)
 	r.want("sys/net/a", "-rw-r--r-- 0:0 2\t3\n")
 
-	r.sh("ln -s nowhere etc/dangling.conf")
+	r.sh("ln -s nowhere etc/dangling.conf; chown -h 71 etc/dangling.conf")
 	for reason, cases := range map[string][]rigInputs{
 		"input name":          {{"name": "net/../a", "value": "1"}, {"name": "net.//.a", "value": "1"}, {"name": "net.*", "value": "1"}, {}},
 		"either":              {{"name": "net.a"}, {"name": "net.a", "value": "1", "state": "absent"}},

@@ -102,8 +102,6 @@ func editableText(e *safefile.Entry) ([]byte, error) {
 	switch {
 	case e.Kind() == kindAbsent:
 		return nil, nil
-	case e.Kind() == unix.S_IFLNK:
-		return nil, fmt.Errorf("it is a symbolic link; edit its target, %.200s", e.Target)
 	case e.Kind() != unix.S_IFREG || e.Stat.Size > maxSavedFile:
 		return nil, fmt.Errorf("expected a regular file of at most %d MiB", maxSavedFile>>20)
 	}

@@ -25,6 +25,7 @@ import (
 	"fleet/node/feature/resource/safefile"
 	"fleet/node/fleet"
 	"fleet/node/system/filecaps"
+	"fleet/node/system/safelink"
 )
 
 const (
@@ -91,17 +92,29 @@ func ensureFile(ctx context.Context, s *fileStep) error {
 	return f.ensure(ctx, s)
 }
 
+// resolve returns the path to change. A regular file is written through a link at its path.
+func (f *fileSpec) resolve() (string, error) {
+	if f.kind != unix.S_IFREG {
+		return f.path, nil
+	}
+	return safelink.Resolve(f.path)
+}
+
 // ensure makes one pass over the path.
 func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 	s.step.Subject = "file " + f.path
-	release, err := converge.Lock(ctx, f.path)
+	path, err := f.resolve()
+	if err != nil {
+		return err
+	}
+	release, err := converge.Lock(ctx, path)
 	if err != nil {
 		return err
 	}
 	defer release()
 
 	createParents := f.kind == unix.S_IFDIR && !s.step.Check && !s.step.Verifying
-	e, err := safefile.Open(f.path, createParents)
+	e, err := safefile.Open(path, createParents)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && s.state == "absent":
 		return nil
@@ -109,7 +122,7 @@ func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 		// The parent directory is missing. In check mode, an earlier step may be about to create it, so
 		// the error comes from within Change, which only reports the change in that mode.
 		s.printDiff(&safefile.Entry{Path: f.path}, f.bytes, f.content)
-		return s.step.Change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(f.path)) })
+		return s.step.Change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(path)) })
 	case err != nil:
 		return err
 	}

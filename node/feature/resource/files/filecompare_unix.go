@@ -33,8 +33,6 @@ func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 		return fileChange{what: []string{"remove"}}, nil
 	case has == kindAbsent:
 		return fileChange{what: []string{cmp.Or(f.whatIfMissing, "create")}, replace: true, to: f.initialPermissions(e)}, nil
-	case has == unix.S_IFLNK && f.bytes != nil:
-		return fileChange{what: []string{"replace the symbolic link with a file"}, replace: true, to: f.initialPermissions(e)}, nil
 	case has != f.kind:
 		return c, fmt.Errorf("%s is %s, not %s", f.path, safefile.KindName(has), safefile.KindName(f.kind))
 	case f.secret && f.isPlanted(e):

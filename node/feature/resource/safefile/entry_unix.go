@@ -15,6 +15,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/system/immutable"
 )
 
 // noEntry is the result of Entry.Kind for a name that does not exist.
@@ -147,9 +149,9 @@ func (p Permissions) applyMode(f *os.File) error {
 // chown drops a file's capabilities.
 func (e *Entry) SetPermissions(p Permissions) error {
 	if has := e.Permissions(); p.UID != has.UID || p.GID != has.GID {
-		return p.Apply(e.File)
+		return immutable.Explain(p.Apply(e.File), e.Path)
 	}
-	return p.applyMode(e.File)
+	return immutable.Explain(p.applyMode(e.File), e.Path)
 }
 
 // DirectoryMode is the default for a new directory. As with mkdir, it inherits the setgid bit.

@@ -2,12 +2,11 @@
 
 package safefile
 
-// This file opens a path as root without following a symbolic link that another user controls. It
-// opens one name at a time, relative to the previous directory, and resolves links itself, so that a
-// name cannot be swapped between its check and its use.
+// This file opens a path as root. Package safelink decides which links lead to its directory. That
+// directory is then opened one name at a time, relative to the previous one and without following
+// links, so that a name cannot be swapped between its check and its use.
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -15,19 +14,23 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"fleet/node/system/safelink"
 )
 
-const maxLinks = 40 // in one path, as in the kernel
-
 // Open opens a clean absolute path. It returns fs.ErrNotExist if a parent directory is
-// missing, unless parents says to create it.
+// missing, unless parents says to create it. If the last name is a link, the entry is that link.
 func Open(path string, parents bool) (*Entry, error) {
+	dir, err := safelink.Resolve(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
 	root, err := openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY)
 	if err != nil {
 		return nil, err
 	}
 
-	e, err := walk(root, path, parents)
+	e, err := walk(root, filepath.Join(dir, filepath.Base(path)), parents)
 	if err != nil {
 		e.Close()
 		return nil, fmt.Errorf("%s: %w", e.Path, err)
@@ -35,12 +38,11 @@ func Open(path string, parents bool) (*Entry, error) {
 	return e, nil
 }
 
-// walk resolves a path one name at a time. Even if it fails, it returns the entry at which it
+// walk opens a path without links one name at a time. Even if it fails, it returns the entry at which it
 // stopped, which the caller must close instead of root.
 func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
 	e = &Entry{Path: "/", File: root}
 	rest := strings.Split(path, "/")
-	links := 0
 	for len(rest) > 0 {
 		name := rest[0]
 		rest = rest[1:]
@@ -48,7 +50,6 @@ func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
 			continue
 		}
 
-		parent := e.Path
 		e, err = e.descend(name)
 		if err != nil {
 			return e, err
@@ -62,39 +63,14 @@ func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
 			}
 		}
 
-		switch {
-		case e.Kind() == unix.S_IFDIR:
-			continue
-		case e.Kind() == noEntry:
+		if e.Kind() == noEntry {
 			return e, fs.ErrNotExist
-		case e.Kind() != unix.S_IFLNK:
-			return e, unix.ENOTDIR
-		case !Trusted(e.Stat.Uid) || e.replaceable():
-			return e, errors.New("refusing to follow a symbolic link that another user controls")
-		case links == maxLinks:
-			return e, unix.ELOOP
 		}
-
-		// Resolve the link name by name, so that its target gets the same checks.
-		links++
-		rest = append(strings.Split(e.Target, "/"), rest...)
-		if err := e.moveToLinkBase(parent); err != nil {
-			return e, err
+		if e.Kind() != unix.S_IFDIR {
+			return e, unix.ENOTDIR
 		}
 	}
 	return e, nil
-}
-
-// moveToLinkBase points the entry of a link at the directory where its target starts: the root for
-// an absolute target, and otherwise parent, which contains the link.
-func (e *Entry) moveToLinkBase(parent string) (err error) {
-	e.Path = parent
-	start := "."
-	if filepath.IsAbs(e.Target) {
-		e.Path, start = "/", "/"
-	}
-	e.File, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
-	return err
 }
 
 // descend returns the entry for a name in the directory e, even if it fails. The caller must close

@@ -16,13 +16,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet/node/lib/private"
+	"fleet/node/system/immutable"
 	"fleet/node/system/selinux"
 )
 
 // Mkdir creates the entry as a directory, and opens it.
 func (e *Entry) Mkdir(p Permissions) error {
 	if err := unix.Mkdirat(fd(e.dir), e.name, 0o700); err != nil {
-		return err
+		return immutable.Explain(err, e.Path)
 	}
 	if err := e.Load(); err != nil {
 		return err
@@ -43,7 +44,7 @@ func (e *Entry) Remove() error {
 		flags = unix.AT_REMOVEDIR
 	}
 	if err := unix.Unlinkat(fd(e.dir), e.name, flags); err != nil {
-		return err
+		return immutable.Explain(err, e.Path)
 	}
 	return e.dir.Sync()
 }
@@ -55,7 +56,7 @@ func (e *Entry) withTemporary(use func(temporary string, commit func() error) er
 	_ = unix.Unlinkat(fd(e.dir), temporary, 0) // remove a leftover; if this fails, creating the file reports an error
 	defer unix.Unlinkat(fd(e.dir), temporary, 0)
 
-	return use(temporary, func() error {
+	err := use(temporary, func() error {
 		if err := unix.Renameat(fd(e.dir), temporary, fd(e.dir), e.name); err != nil {
 			return fmt.Errorf("replace the file: %w", err)
 		}
@@ -69,6 +70,7 @@ func (e *Entry) withTemporary(use func(temporary string, commit func() error) er
 		labelErr := selinux.LabelNew(e.Path)
 		return cmp.Or(syncErr, labelErr)
 	})
+	return immutable.Explain(err, e.Path)
 }
 
 // Symlink replaces the entry with a symbolic link, atomically.

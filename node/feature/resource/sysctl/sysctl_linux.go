@@ -18,6 +18,7 @@ import (
 	"fleet/node/feature/resource/safefile"
 	"fleet/node/feature/resource/services"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/system/safelink"
 )
 
 const sysctlName = "zz-fleet.conf" // sorts after the numbered files
@@ -85,7 +86,7 @@ func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
 		if !fileDiffers {
 			return nil
 		}
-		return saveSysctls(safefile.FollowLinks(c.file), content)
+		return saveSysctls(c.file, content)
 	}
 
 	if c.absent {
@@ -266,6 +267,10 @@ func (p parameter) isContradictedBy(file string) bool {
 
 // saveSysctls replaces or creates a configuration file. An existing file keeps its permissions.
 func saveSysctls(path, content string) error {
+	path, err := safelink.Resolve(path)
+	if err != nil {
+		return err
+	}
 	const createParents = true
 	e, err := safefile.Open(path, createParents)
 	if err != nil {
