@@ -16,8 +16,10 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/rmtree"
+	"fleet/node/system/immutable"
 	"fleet/node/system/outbound"
 	"fleet/node/system/process"
+	"fleet/node/system/safelink"
 )
 
 // Download is SSM's plugin that downloads files to the host from HTTP, Git, S3 or a document
@@ -26,49 +28,60 @@ type Download struct{}
 
 // placeScript defines the shell function "place FROM TO NAME", which copies downloaded content to its
 // destination. It is a script so that it runs as the command's account, and writes only where that
-// account has permission. It does not write through a symbolic link. If FLEET_EXECUTABLE is set, it
-// makes the files executable.
+// account has permission. If FLEET_EXECUTABLE is set, it makes the files executable.
+//
+// If FLEET_RESOLVED is set, the agent has followed the safe links in TO, and enter checks that no other
+// has appeared since. Otherwise the account follows them, with its own permissions. A link below TO is
+// never followed, because an earlier download may have created it.
 //
 // If FROM is a directory, its content is merged into TO. The nested "sh -c", in which $0 is TO, first
 // checks that none of the paths to be written is a symbolic link there.
 //
-// If FROM is a file, it is copied to TO, or to TO/NAME if TO is a directory or ends in a slash:
-//
-//   - An existing readable file keeps its owner and mode. "cp -p" copies it to a temporary directory
-//     next to it, the copy gets the new content, and mv puts it in place. Unlike writing to the file
-//     itself, that also works for a running program.
-//   - Anything else, including a symbolic link, is removed first.
+// If FROM is a file, it is copied to TO, or to TO/NAME if TO is a directory or ends in a slash. An
+// existing readable file keeps its owner and mode: "cp -p" copies it to a temporary directory next to
+// it, the copy gets the new content, and mv puts it in place. Unlike writing to the file itself, that
+// also works for a running program. Anything else is removed first.
 const placeScript = `set -e
+enter() {
+	mkdir -p -- "$1/"
+	cd -P -- "$1/"
+	[ -z "$FLEET_RESOLVED" ] || [ "$(pwd -P)" = "${1:-/}" ] ||
+		{ echo "cannot download to $1: a symbolic link appeared in that path" >&2; exit 1; }
+}
 place() {
 	to=$2
 	if [ -d "$1" ]; then
 		[ -z "$FLEET_EXECUTABLE" ] || find "$1/." -name .git -prune -o -type f -exec chmod u+x {} +
-		mkdir -p -- "$to"
+		enter "${to%/}"
 		(cd "$1" && find . ! -name . ! -type l -exec sh -c 'for f; do
 			[ ! -L "$0/$f" ] || { echo "cannot download to $0: ${f#./} is a symbolic link there; remove it" >&2; exit 1; }
 		done' "$to" {} +)
-		[ ! -d "$1/.git" ] || rm -rf -- "$to/.git" # gitScript has checked it
-		cp -RPf -- "$1/." "$to"
+		[ ! -d "$1/.git" ] || rm -rf .git # gitScript has checked it
+		cp -RPf -- "$1/." .
 	else
-		case $to in
-		*/) mkdir -p -- "$to" ;;
-		*) mkdir -p -- "$(dirname -- "$to")" ;;
-		esac
-		[ ! -d "$to" ] || to=${to%/}/$3
-		if [ -f "$to" ] && [ -r "$to" ] && [ ! -L "$to" ]; then (
-			new=$(mktemp -d "${to%/*}/.fleet.XXXXXX")
-			trap 'rm -rf -- "$new"' EXIT
-			cd "$new"
-			cp -pP -- "$to" file
-			[ ! -L file ] || exit 1
-			if [ -w file ]; then cat -- "$1" >file; else chmod u+w file; cat -- "$1" >file; chmod u-w file; fi
-			mv -f -- file "$to"
-		) else
-			[ ! -L "$to" ] || echo "replacing the symbolic link $to; its target is unchanged" >&2
-			rm -f -- "$to"
-			cp -- "$1" "$to"
+		if [ -d "$to" ] || [ "$to" != "${to%/}" ]; then
+			to=${to%/}/$3
+		elif [ -L "$to" ] && [ -z "$FLEET_RESOLVED" ]; then
+			to=$(readlink -f -- "$to")
 		fi
-		[ -z "$FLEET_EXECUTABLE" ] || chmod u+x "$to"
+		enter "${to%/*}"
+		file=./${to##*/}
+		[ ! -L "$file" ] || { echo "$to is a symbolic link; to write through it, make it the destination" >&2; exit 1; }
+		if [ -f "$file" ] && [ -r "$file" ]; then (
+			new=$(mktemp -d ./.fleet.XXXXXX)
+			trap 'rm -rf -- "$new"' EXIT
+			cp -pP -- "$file" "$new/file"
+			(
+				cd "$new"
+				[ ! -L file ] || exit 1
+				if [ -w file ]; then cat -- "$1" >file; else chmod u+w file; cat -- "$1" >file; chmod u-w file; fi
+			)
+			mv -f -- "$new/file" "$file"
+		) else
+			rm -f -- "$file"
+			cp -- "$1" "$file"
+		fi
+		[ -z "$FLEET_EXECUTABLE" ] || chmod u+x "$file"
 	fi
 	echo "Content downloaded to $to"
 }
@@ -124,6 +137,13 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 	inDownloadDir := !filepath.IsAbs(in.Destination)
 	if inDownloadDir || t.Step.Action == document.ActionDownloadScripts {
 		spec.Env = append(slices.Clip(spec.Env), "FLEET_EXECUTABLE=1")
+	}
+	if t.Account.Own && !inDownloadDir {
+		to, err = resolveDestination(to)
+		if err != nil {
+			return failed("%v", err)
+		}
+		spec.Env = append(slices.Clip(spec.Env), "FLEET_RESOLVED=1")
 	}
 
 	staging := fmt.Sprintf("download-%d", t.Number)
@@ -191,6 +211,21 @@ func destination(t *Task, given string) (string, error) {
 		path += "/" // Join drops the slash, by which placeScript recognizes a directory
 	}
 	return path, nil
+}
+
+// resolveDestination follows the links in a path that the agent's own account writes to.
+func resolveDestination(path string) (string, error) {
+	resolved, err := safelink.Resolve(path)
+	if err != nil {
+		return "", err
+	}
+	if err := immutable.Check(resolved); err != nil {
+		return "", err
+	}
+	if endsInSeparator(path) && !endsInSeparator(resolved) {
+		resolved += "/"
+	}
+	return resolved, nil
 }
 
 // endsInSeparator reports whether a path ends in a slash, or on Windows in a backslash.

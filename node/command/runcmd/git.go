@@ -24,7 +24,8 @@ import (
 //  5. Otherwise, protects local work in the destination. Each download stores a checksum of its .git
 //     in .git/fleet-download. An existing .git is replaced only if it still matches that checksum
 //     and is not a symbolic link. The checksum covers the names of the objects and the content of the
-//     other files, except the index, which even git status rewrites.
+//     other files, except the index, which even git status rewrites. A file of that checkout is
+//     overwritten only if the old or the new repository has its content.
 //  6. Copies the files with place.
 //
 // Git never runs in the destination, whose hooks and configuration may be another user's.
@@ -73,9 +74,25 @@ can_replace_git() {
 	if [ ! -e "$1/.git" ]; then return 0; fi
 	[ -f "$1/.git/fleet-download" ] && [ "$(cat "$1/.git/fleet-download")" = "$(fingerprint "$1")" ]
 }
+list_edits() (
+	cd "$clone"
+	find . -path ./.git -prune -o ! -type d -exec sh -c 'for f; do
+		f=${f#./}
+		if [ ! -f "$0/$f" ] || [ -L "$0/$f" ] || cmp -s "./$f" "$0/$f"; then continue; fi
+		id=$(git hash-object --path="$f" --stdin <"$0/$f")
+		git cat-file -e "$id" || GIT_OBJECT_DIRECTORY=$0/.git/objects git cat-file -e "$id" ||
+			printf "%s has local edits\n" "$0/$f"
+	done' "$1" {} + 2>/dev/null
+)
 if [ -z "$FLEET_GIT_PATH" ]; then
 	if ! can_replace_git "$to"; then
 		echo "${to%/}/.git was not downloaded by fleet, or has changed since: replacing it could lose commits, branches or remotes. Move it away, or choose another destination" >&2
+		exit 1
+	fi
+	edits=
+	[ ! -d "$to/.git" ] || edits=$(list_edits "${to%/}")
+	if [ -n "$edits" ]; then
+		printf '%s\n' "$edits" "The download would overwrite them. Move those files away, or delete them" >&2
 		exit 1
 	fi
 	fingerprint "$clone" >"$clone/.git/fleet-download"

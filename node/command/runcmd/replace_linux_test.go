@@ -36,7 +36,9 @@ func TestGitDownloadKeepsLocalHistory(t *testing.T) {
 	info := fmt.Sprintf(`{"repository":%q}`, repository)
 	const changed, snapshot = "has changed since", "find . -type f -exec cksum {} + | sort"
 	for change, want := range map[string]string{
-		"echo edit >bin/run.sh; git status; git log": "",
+		"git status; git log":                  "",
+		"rm bin/run.sh":                        "",
+		"echo edit >bin/run.sh":                "bin/run.sh has local edits",
 		"git branch mine":                      changed,
 		"git remote add mine /nowhere":         changed,
 		"echo new >file; git add file":         changed,
@@ -73,7 +75,66 @@ func TestDownloadKeepsOwnerAndMode(t *testing.T) {
 			t.Errorf("%s: %s", name, output)
 		}
 	}
-	if got := shellIn(t, dir, list+"; cat private program readonly link target"); got != before+"new\nnew\nnew\nnew\nolder\n" {
+	if got := shellIn(t, dir, list+"; cat private program readonly link target"); got != before+"new\nnew\nnew\nnew\nnew\n" {
 		t.Errorf("got %q, had %q", got, before)
+	}
+}
+
+// A file that changed upstream is not a local edit, even if its commit was rewritten since.
+func TestGitDownloadFollowsRewrittenHistory(t *testing.T) {
+	t.Parallel()
+	repository, _ := newRepository(t)
+	info := fmt.Sprintf(`{"repository":%q}`, repository)
+	dir := t.TempDir()
+	if state, output := downloadTo(t, "Git", info, dir); state != fleet.Success {
+		t.Fatal(output)
+	}
+	shellIn(t, repository, `git branch -D next; echo rewritten >bin/run.sh
+		git -c user.name=t -c user.email=t@example.org commit -qa --amend -m rewritten
+		git reflog expire --expire=now --all; git gc -q --prune=now`)
+
+	state, output := downloadTo(t, "Git", info, dir)
+
+	if got := shellIn(t, dir, "cat bin/run.sh"); state != fleet.Success || got != "rewritten\n" {
+		t.Errorf("got %v, %s and the content %q, want the new commit's", state, output, got)
+	}
+}
+
+func TestDownloadFollowsOnlySafeLinks(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("requires root")
+	}
+	t.Parallel()
+	repository, _ := newRepository(t)
+	const links = "mkdir home target; echo old >target/greet.json; ln -s ../target home/dir; ln -s ../target/greet.json home/file; chown -hR 71 home; "
+	for _, c := range []struct{ path, to string }{{"", "home/dir"}, {"greet.json", "home/dir/"}, {"greet.json", "home/file"}} {
+		for owner, want := range map[string]string{"0": "old\n", "71": greeting} {
+			dir := t.TempDir()
+			shellIn(t, dir, links+"chown -R "+owner+" target")
+
+			_, output := downloadTo(t, "Git", fmt.Sprintf(`{"repository":%q,"path":%q}`, repository, c.path), dir+"/"+c.to)
+
+			refused := strings.Contains(output, "another user controls")
+			if got := shellIn(t, dir, "cat target/greet.json"); got != want || refused != (owner == "0") {
+				t.Errorf("%+v with the owner %s: the target has %.20q, want %.20q; output: %s", c, owner, got, want, output)
+			}
+		}
+	}
+}
+
+func TestDownloadExplainsImmutableFile(t *testing.T) {
+	t.Parallel()
+	repository, _ := newRepository(t)
+	dir := t.TempDir()
+	shellIn(t, dir, "echo old >f")
+	if err := exec.Command("chattr", "+i", dir+"/f").Run(); err != nil {
+		t.Skipf("cannot set the attribute: %v", err)
+	}
+	defer shellIn(t, dir, "chattr -i f")
+
+	state, output := downloadTo(t, "Git", fmt.Sprintf(`{"repository":%q,"path":"greet.json"}`, repository), dir+"/f")
+
+	if state != fleet.Failed || !strings.Contains(output, "chattr -i "+dir+"/f") {
+		t.Errorf("got %v, %s, want a failure that names the remedy", state, output)
 	}
 }
