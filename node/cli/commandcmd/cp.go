@@ -3,7 +3,6 @@ package commandcmd
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -40,7 +39,7 @@ You then send the data to each host, and an interrupted file starts over.
 Examples:
   fleet cp app.tar 'web[01-50]:/srv/'
   fleet cp --label role=web --owner www-data --mode 0640 site/ :/var/www/
-  fleet cp --delete --exclude '*.log' --dry-run site/ 'web*:/var/www/'
+  fleet cp --delete --exclude-files '*.log' --dry-run site/ 'web*:/var/www/'
   fleet cp 'web*:/var/log/nginx/*.log' logs
 
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
@@ -77,18 +76,9 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 	if err := readCopyFlags(c, &job.Options); err != nil {
 		return err
 	}
-
-	// --exclude can mean hosts, as in other commands, or files, as in rsync. Values such as "web1" are
-	// hosts. Those such as "*.log" are decided by assignExclude, once the host names are known.
-	sets, fileLike := splitExclude(c)
-
-	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
-	selector, selectionErr := cmdenv.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
-	if err := noteHostSets(env, c, sets...); err != nil {
+	selector, err := cmdenv.ReadSelectionExcept(c, opt.ExcludeHosts.Get(c))
+	if err != nil {
 		return err
-	}
-	if selectionErr != nil {
-		return selectionErr
 	}
 
 	api, err := env.Connect(c)
@@ -97,9 +87,6 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer api.Close()
 
-	if err := assignExclude(env, c, api, fileLike, &selector, &job.Options); err != nil {
-		return err
-	}
 	if !opt.AsRoot.Get(c) {
 		job.Personal, err = targets.PrefersPersonal(c.Context, api, selector)
 		if err != nil {
