@@ -131,6 +131,9 @@ func leaseCreate(env *cmdenv.Env, c *cli.Context) error {
 	case "":
 		made, err = access.CreateLease(c.Context, api, req)
 	case "-":
+		if err := env.MakeOutputPrivate(); err != nil {
+			return err
+		}
 		made, credential, err = access.CreateLeaseText(c.Context, api, req)
 	default:
 		made, err = access.CreateLeaseFile(c.Context, api, req, path)

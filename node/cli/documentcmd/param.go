@@ -139,6 +139,9 @@ func paramGet(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := protectSecrets(env, all); err != nil {
+		return err
+	}
 
 	value := &fleet.DescribeDefinitionsResult{Definitions: all}
 	return env.Print(c, cmdenv.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {

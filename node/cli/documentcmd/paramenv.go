@@ -22,7 +22,10 @@ import (
 const PathSeparator = "\x00"
 
 func paramEnv(env *cmdenv.Env, c *cli.Context) error {
-	vars, err := variablesBelow(env, c, c.Args().Slice())
+	vars, read, err := variablesBelow(env, c, c.Args().Slice())
+	if err := protectSecrets(env, read); err != nil {
+		return err
+	}
 	for _, v := range vars {
 		env.WarningLines(v.ShellWarnings())
 		fmt.Fprintf(env.Out, "export %s=%s\n", v.Name, run.Quote(v.Value))
@@ -31,7 +34,7 @@ func paramEnv(env *cmdenv.Env, c *cli.Context) error {
 }
 
 func paramExec(env *cmdenv.Env, c *cli.Context) error {
-	vars, err := variablesBelow(env, c, strings.Split(c.Args().First(), PathSeparator))
+	vars, _, err := variablesBelow(env, c, strings.Split(c.Args().First(), PathSeparator))
 	if err != nil {
 		return err
 	}
@@ -45,11 +48,14 @@ func paramExec(env *cmdenv.Env, c *cli.Context) error {
 	return process.Exec(c.Args().Tail(), environ)
 }
 
-func variablesBelow(env *cmdenv.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
+// variablesBelow returns the variables for paths, and the parameters that it read for them.
+func variablesBelow(env *cmdenv.Env, c *cli.Context, paths []string) (_ []params.Variable, all []fleet.DefinitionView, _ error) {
 	read := func(path string) ([]fleet.DefinitionView, string, error) {
-		return fetchParametersUnder(env, c, paramQuery{path: path, decrypt: true})
+		below, prefix, err := fetchParametersUnder(env, c, paramQuery{path: path, decrypt: true})
+		all = append(all, below...)
+		return below, prefix, err
 	}
 	vars, warnings, err := params.Variables(paths, read)
 	env.WarningLines(warnings)
-	return vars, err
+	return vars, all, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 	"fleet/node/trust/ops"
 )
@@ -34,6 +35,16 @@ func fetchParameters(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet
 		return nil, fleet.Errorf(fleet.NotFound, "no parameters found under %s", query.path).WithHint("list them with: fleet param ls")
 	}
 	return all, nil
+}
+
+// protectSecrets makes the output private if any of the parameters that are about to be printed is a secret.
+func protectSecrets(env *cmdenv.Env, all []fleet.DefinitionView) error {
+	for _, v := range all {
+		if definitions.IsSecret(v.Attributes) {
+			return env.MakeOutputPrivate()
+		}
+	}
+	return nil
 }
 
 func readWithFallback(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {

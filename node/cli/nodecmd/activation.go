@@ -112,7 +112,9 @@ func activationCreate(env *cmdenv.Env, c *cli.Context) error {
 	defer api.Close()
 
 	if o.TokenFile == "" {
-		env.ProtectSecretOutput()
+		if err := env.MakeOutputPrivate(); err != nil {
+			return err
+		}
 	}
 	if opt.Script.Get(c) {
 		return createJoinScript(env, c, api, *o)

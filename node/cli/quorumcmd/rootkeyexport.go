@@ -54,6 +54,9 @@ func rootKeyExport(env *cmdenv.Env, c *cli.Context) error {
 	}
 	if path == "-" {
 		passphrase = nil
+		if err := env.MakeOutputPrivate(); err != nil {
+			return err
+		}
 	}
 	encoded, err := identity.EncodeOpenSSH(root, sshagent.RootKeyComment+file.Name, passphrase)
 	if err != nil {

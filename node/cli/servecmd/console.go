@@ -80,6 +80,9 @@ func servePersonalConsole(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := env.MakeOutputPrivate(); err != nil { // it gets the login links
+		return err
+	}
 	server, err := console.Listen(c.Context, cfg)
 	if err != nil {
 		return err

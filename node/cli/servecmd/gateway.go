@@ -213,6 +213,9 @@ func gatewayKeyCreate(env *cmdenv.Env, c *cli.Context) error {
 	if req.Until, err = cmdenv.ReadExpiryFlag(c, env, api); err != nil {
 		return err
 	}
+	if err := env.MakeOutputPrivate(); err != nil {
+		return err
+	}
 	key, err := dir.Create(c.Context, api, req, string(owner))
 	if err != nil {
 		return err

@@ -41,6 +41,9 @@ func replayFile(env *cmdenv.Env, c *cli.Context, keys []age.Identity, pause time
 
 // play replays a decrypted recording, prints its transcript, or with --cast copies it to stdout.
 func play(env *cmdenv.Env, c *cli.Context, plain io.Reader, pause time.Duration) error {
+	if err := env.MakeOutputPrivate(); err != nil {
+		return err
+	}
 	if wantsTranscript(c) {
 		return printTranscript(env, c, plain)
 	}

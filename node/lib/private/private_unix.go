@@ -5,6 +5,7 @@ package private
 import (
 	"fmt"
 	"os"
+	"syscall"
 )
 
 // Exposed returns the reason that other users can read the file, or "" if they cannot.
@@ -21,6 +22,23 @@ func RepairCommand(path string) string { return "chmod 600 " + path }
 
 // Restrict does nothing on Unix, where the mode is set at creation.
 func Restrict(string) error { return nil }
+
+// RestrictOpen makes an open regular file private. It leaves alone a file that is shared only with a
+// group other than this process's, since someone chose that group.
+func RestrictOpen(f *os.File) error {
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+
+	mode := info.Mode().Perm()
+	ownGroup := int(info.Sys().(*syscall.Stat_t).Gid) == os.Getegid()
+	exposed := mode&0o004 != 0 || (mode&0o040 != 0 && ownGroup)
+	if !info.Mode().IsRegular() || !exposed {
+		return nil
+	}
+	return f.Chmod(mode & 0o700)
+}
 
 // Create creates a private file for reading and writing, and fails if path exists.
 func Create(path string) (*os.File, error) {

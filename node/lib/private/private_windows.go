@@ -237,3 +237,6 @@ func rename(from, to string) error {
 		sleep.For(context.Background(), 50*time.Millisecond)
 	}
 }
+
+// RestrictOpen does nothing on Windows, where a handle that is open for writing cannot change the ACL.
+func RestrictOpen(*os.File) error { return nil }

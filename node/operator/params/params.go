@@ -172,11 +172,12 @@ func FromHost(all []ssm.Parameter, path string) []fleet.DefinitionView {
 	views := make([]fleet.DefinitionView, 0, len(all))
 	for _, p := range all {
 		views = append(views, fleet.DefinitionView{
-			Name:     p.Name,
-			Version:  uint32(p.Version),
-			Newest:   uint32(p.Version),
-			Content:  p.Value,
-			Modified: fleet.InstantOf(p.LastModifiedDate.Nanos()),
+			Name:       p.Name,
+			Version:    uint32(p.Version),
+			Newest:     uint32(p.Version),
+			Content:    p.Value,
+			Attributes: map[string]string{definition.ParameterType: string(p.Type)},
+			Modified:   fleet.InstantOf(p.LastModifiedDate.Nanos()),
 		})
 	}
 
