@@ -138,3 +138,24 @@ func TestDownloadExplainsImmutableFile(t *testing.T) {
 		t.Errorf("got %v, %s, want a failure that names the remedy", state, output)
 	}
 }
+
+// An account other than the agent's follows links itself. For the agent's, a link can only be a new one.
+func TestPlaceAndLinks(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ env, to, want string }{
+		{"", "file", "new\n"},
+		{"", "dir/f", "new\n"},
+		{"FLEET_RESOLVED=1", "file", "old\n"},
+		{"FLEET_RESOLVED=1", "dir/f", "old\n"},
+	} {
+		dir := t.TempDir()
+		shellIn(t, dir, "mkdir real; echo old >real/f; echo new >from; ln -s real dir; ln -s real/f file")
+
+		place := exec.Command("/bin/sh", "-c", c.env+"\n"+placeScript+`place "$@"`, "sh", dir+"/from", dir+"/"+c.to, "name")
+		output, err := place.CombinedOutput()
+
+		if got := shellIn(t, dir, "cat real/f"); got != c.want || (err == nil) != (c.env == "") {
+			t.Errorf("%+v: the target has %q; %v: %s", c, got, err, output)
+		}
+	}
+}
