@@ -151,6 +151,23 @@ func TestHostThatRefusesDoesNotStopOthers(t *testing.T) {
 	n.wantCopied(private)
 }
 
+func TestCollectedSecretStaysPrivate(t *testing.T) {
+	from, to := t.TempDir(), t.TempDir()
+	openTempDir(t, to)
+	shell(t, from, "echo secret >key; chmod 600 key")
+	shell(t, to, "mkdir web1; echo old >web1/key")
+
+	_, err := collectFrom(t, to, honestHost(t, from+"/key", nil))
+	wantError(t, err, "the source is private")
+	wantTree(t, to, tree{"web1/key": "old\n"})
+
+	_, advice, _ := strings.Cut(err.Error(), "first: ")
+	shell(t, to, advice)
+	_, err = collectFrom(t, to, honestHost(t, from+"/key", nil))
+	testcheck.NoError(t, err)
+	wantTree(t, to, tree{"web1/key": "secret\n"})
+}
+
 func TestDeleteRefusesASourceWithoutFiles(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeTree(t, ".", tree{"empty": "/", "skeleton/css": "/", "logs/a.log": "", "site/index": "", "site/tmp": "/"})
