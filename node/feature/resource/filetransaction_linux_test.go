@@ -222,8 +222,8 @@ func TestSecretsOfOtherDocumentsAreMasked(t *testing.T) {
 	}
 }
 
-const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; ln -s f link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
-chown -h 71:72 . dir f link; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
+const everyKind = `cd etc; mkdir -m 2750 dir empty; echo 1 >dir/f; echo 2 >f; echo 4 >target; ln -s target link; ln -s f link2; echo 3 >gone; touch -d 2020-06-01 gone
+chown -h 71:72 . dir f link target; chmod 4750 f; truncate -s 17M ../../large; echo new >../src/new`
 
 var everyChange = []string{
 	"line path: @/f, line: x, mode: '600', reload: app", "block path: @/f, block: y, reload: app",
