@@ -88,7 +88,11 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 	defer api.Close()
 
 	if !opt.AsRoot.Get(c) {
-		job.Personal, err = targets.PrefersPersonal(c.Context, api, selector)
+		asRoot, err := job.Permission()
+		if err != nil {
+			return err
+		}
+		job.Account, err = targets.CopyAccount(c.Context, api, selector, asRoot)
 		if err != nil {
 			return err
 		}
@@ -124,7 +128,7 @@ func hostsToCopy(env *cmdenv.Env, c *cli.Context, api *client.Client, job *copyi
 	hosts, err := targets.Resolve(c.Context, api, selector)
 
 	// These options become parameters of the copy command, which a role has to allow explicitly.
-	needsParameters := !job.Personal && (job.Delete || job.DryRun)
+	needsParameters := job.Account == "" && (job.Delete || job.DryRun)
 	if fleet.KindOf(err) == fleet.Denied && needsParameters {
 		return nil, fleet.Errorf(fleet.Denied, "%v", err).
 			WithHint("a role must allow these options by name: fleet role put ROLE --refresh --parameter dryRun --parameter delete --parameter exclude")

@@ -175,6 +175,11 @@ func bindCommand(env *cmdenv.Env, c *cli.Context, api *client.Client, command *r
 		return err
 	}
 
+	if selector.Role == "" { // a requested role may allow other accounts
+		if err := command.UseDefaultAccount(c.Context, api); err != nil {
+			return err
+		}
+	}
 	selector.For = command.Permission()
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {

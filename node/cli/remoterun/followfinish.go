@@ -41,7 +41,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 	if !v.table {
 		a.fetchAllOutput() // a table fetches each result as it prints it
 	}
-	allSucceeded := a.Counts.SuccessCount == a.Counts.TargetCount
+	allSucceeded := a.Counts.SuccessCount == a.Counts.TargetCount && !a.OmittedSteps()
 	if v.quiet && !detached && allSucceeded {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 		return reportDetached(v.env, a, waitErr)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return cmdenv.ExitError(cmdenv.ExitSome)
-	case a.incomplete, corrupted:
+	case a.incomplete, corrupted, a.OmittedSteps():
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return nil

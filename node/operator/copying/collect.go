@@ -32,7 +32,7 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	}
 
 	folders := folderNames(c.result.Hosts)
-	if c.Personal {
+	if c.Account != "" {
 		return c.collectInSessions(ctx, dir, folders)
 	}
 	return c.repeat(func(pending []*Host) ([]*Host, error) {

@@ -35,8 +35,8 @@ type Options struct {
 	// Store says that Sources are named by their SHA-256, and go to the hosts' stores.
 	Store bool
 
-	// Personal copies as the caller's personal account instead of root. It is not for Store.
-	Personal bool
+	// Account copies in sessions of that account, such as fleet.Personal, instead of as root. It is not for Store.
+	Account string
 
 	filecopy.Rules // not for Collect
 
@@ -147,8 +147,8 @@ func (o *Options) order() *filecopy.Order {
 
 // Permission returns what the copy needs on each host.
 func (o *Options) Permission() (policy.Request, error) {
-	if o.Personal {
-		return policy.Request{Operation: policy.StartSession, Account: fleet.Personal}, nil
+	if o.Account != "" {
+		return policy.Request{Operation: policy.StartSession, Account: o.Account}, nil
 	}
 
 	name, parameters := o.order().Command()

@@ -30,7 +30,7 @@ func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
 	}
 
 	uplink := &filecopy.Uplink{Rate: c.Rate}
-	if c.Personal {
+	if c.Account != "" {
 		return c.distributeInSessions(ctx, source, uplink)
 	}
 	return c.repeat(func([]*Host) ([]*Host, error) {

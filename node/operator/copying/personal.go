@@ -1,6 +1,6 @@
 package copying
 
-// A copy as the caller's personal account opens a session on each host, because the agent itself
+// A copy as another account than root opens a session on each host, because the agent itself
 // would write as root. Hosts do not pass the data on, and each is tried once.
 
 import (
@@ -16,7 +16,6 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/sessions"
 	"fleet/node/protocol/filecopy"
@@ -36,7 +35,7 @@ type sessionCopy struct {
 	transfer func(ctx context.Context, h *Host, conn net.Conn) error
 }
 
-// distributeInSessions is the personal form of distribute.
+// distributeInSessions is distribute for a copy in sessions.
 func (c *Copy) distributeInSessions(ctx context.Context, source *filecopy.Source, uplink *filecopy.Uplink) error {
 	s := &sessionCopy{Copy: c}
 	s.request = filecopy.SessionOrder{
@@ -58,7 +57,7 @@ func (c *Copy) distributeInSessions(ctx context.Context, source *filecopy.Source
 	return err
 }
 
-// collectInSessions is the personal form of collect.
+// collectInSessions is collect for a copy in sessions.
 func (c *Copy) collectInSessions(ctx context.Context, dir *os.Root, folders map[*Host]string) error {
 	// The hosts share the rate. Round up, because 0 would mean no limit.
 	senders := int64(max(1, min(len(c.pending()), maxSessions)))
@@ -90,7 +89,7 @@ func (s *sessionCopy) runOn(ctx context.Context, h *Host) (*filecopy.SessionResu
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 
-	options := sessions.Options{User: fleet.Personal, Reason: s.Comment, MaxDuration: s.Timeout, Dial: s.Dial, Now: s.Now}
+	options := sessions.Options{User: s.Account, Reason: s.Comment, MaxDuration: s.Timeout, Dial: s.Dial, Now: s.Now}
 	session, err := sessions.Open(ctx, s.api, string(h.InstanceId), options)
 	if err != nil {
 		return nil, err

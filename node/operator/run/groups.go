@@ -211,12 +211,12 @@ func exitedSilently(i fleet.InvocationEvent) bool {
 }
 
 // Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps count as
-// a remark only if the host's operating system is the cause.
+// a remark only if the host's operating system or a check is the cause.
 func (a *Answers) Remarks() map[string][]string {
 	groups := map[string][]string{}
 	for id, label := range a.Labels() {
 		i := a.Final[id]
-		routineSkip := i.Has(fleet.StepsSkipped) && !i.Has(fleet.OtherPlatform)
+		routineSkip := i.Has(fleet.StepsSkipped) && !i.Has(fleet.OtherPlatform) && !i.Has(fleet.StepOmitted)
 		if i.Status == "Success" && i.Reason != "" && !routineSkip {
 			groups[i.Reason] = append(groups[i.Reason], label)
 		}

@@ -150,6 +150,11 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 	if document.AsksForCheck(c.request.Parameters) && len(document.Inspect(d, c.request.Parameters).Implied) > 0 {
 		fleet.RequireCapability(c.request.Parameters, fleet.CanCheck)
 	}
+	if !c.asSSM {
+		if err := document.MarkForHosts(d, c.request.Parameters); err != nil {
+			return nil, err
+		}
+	}
 	return document.Warnings(d, c.request.Parameters), nil
 }
 
