@@ -272,6 +272,10 @@ func unknownFlag(l *line, arg, name string) error {
 		}
 	}
 
+	longer := slices.DeleteFunc(slices.Clone(known), func(flag string) bool { return !strings.HasPrefix(flag, name+"-") })
+	if len(longer) > 1 { // fleet cp --exclude
+		return err.WithHint("use --%s", strings.Join(longer, " or --"))
+	}
 	if s := nodeset.Nearest(known, name); s != "" {
 		return err.WithHint("did you mean --%s?", s)
 	}

@@ -32,7 +32,7 @@ type Report struct {
 
 // A Stop is work that the new release will deny.
 type Stop struct {
-	Type   string `json:"Type"` // "window", "association" or "runbook"
+	Type   string `json:"Type"` // "window", "association", "runbook" or "role"
 	Name   string `json:"Name"`
 	Reason string `json:"Reason"`
 	Remedy string `json:"Remedy"`
@@ -46,7 +46,10 @@ type rule struct {
 }
 
 // rules has the rules of the levels above entry.MinLevel, because no upgrade starts below that.
-var rules = []rule{{entry.Level9, checkRollingTasks}}
+var rules = []rule{
+	{entry.Level9, checkRollingTasks},
+	{entry.Level9, checkLinkTargets},
+}
 
 // allWork is the subject of a gap that is not about one definition.
 const allWork = "standing work"
