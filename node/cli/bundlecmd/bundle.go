@@ -174,7 +174,7 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 
 	// A bundle of only definitions, binaries or advisories needs no request.
 	hasOtherFiles := o.Folder != "" || len(o.Binaries) > 0 || len(o.Advisories) > 0
-	hasPackageFlags := flagdef.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)
+	hasPackageFlags := flagdef.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.After, opt.Full)
 	needsRequest := hasPackageFlags || !hasOtherFiles
 	switch {
 	case needsRequest && o.Request == "":

@@ -21,7 +21,7 @@ import (
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Full, KnownOnly, NoRequest, Packages, Remove, Strict, WithArf, WithUndo flagdef.Bool
+	Full, KnownOnly, NoRequest, Packages, Remove, Strict, WithArf flagdef.Bool
 
 	Add, Label, Store                                      flagdef.List
 	Advisories, After, Allow, Binary, Mirror, Signer, Skip flagdef.Raw
@@ -41,7 +41,6 @@ func exportFlags() []cli.Flag {
 		opt.Skip.Define("omit the repository with this `URL` or dnf ID; repeatable"),
 		opt.Allow.Define("read repositories below `URL` although the downloading machine does not have them; repeatable"),
 		opt.KnownOnly.Define("fail if hosts name any other repository; the default is to ask on a terminal, and otherwise to warn"),
-		opt.WithUndo.Define("has no effect: replaced versions are always included"),
 	}
 }
 

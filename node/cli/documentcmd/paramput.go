@@ -105,21 +105,14 @@ func attributesOfFlags(c *cli.Context) map[string]string {
 }
 
 // readIfVersion returns the value of --if-version, or nil if it is not set.
-func readIfVersion(env *cmdenv.Env, c *cli.Context) (*uint32, error) {
+func readIfVersion(c *cli.Context) (*uint32, error) {
 	if !opt.IfVersion.IsSet(c) {
 		return nil, nil
 	}
 
 	version := opt.IfVersion.Get(c)
-	if version < 0 { // not an error, because scripts may rely on it
-		env.WarningLines([]fleet.Warning{{
-			Message: fmt.Sprintf("--if-version %d is treated as 0, so the parameter must not exist", version),
-			Remedy:  "use 0, or omit --if-version to replace any version",
-		}})
-		version = 0
-	}
-	if uint64(version) > math.MaxUint32 {
-		return nil, cmdenv.Usagef("invalid --if-version %d: the number is too large", version)
+	if version < 0 || int64(version) > math.MaxUint32 {
+		return nil, cmdenv.Usagef("invalid --if-version %d: expected a version, or 0 if the parameter must not exist", version)
 	}
 	return new(uint32(version)), nil
 }
@@ -134,7 +127,7 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		ifVersion, err := readIfVersion(env, c)
+		ifVersion, err := readIfVersion(c)
 		if err != nil {
 			return err
 		}
