@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/patching"
 	"fleet/node/operator/patchreport"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
@@ -27,7 +28,8 @@ func patchReportCommand(env *cmdenv.Env) *cli.Command {
 		Name: "report", ArgsUsage: "[RUN]", Usage: "show what a patch run did on each host, problems first",
 		Description: `Shows each host's outcome, cause, package changes and reboot, whether it is still drained,
 and what it is missing now. RUN is the ID of a window's run, a rollout or a patch command,
-or the start of one. The default is the newest run; --since selects all runs of a period.
+the start of one, or "last" for your own most recent installation. The default is the
+newest run; --since selects all runs of a period.
 The table shortens long lists. The exit code does not depend on the outcomes.
 The HTML page opens with the summary of "fleet patch status" and a trend of four weeks.
 
@@ -45,19 +47,34 @@ Examples:
 }
 
 // patchRunArgument returns the ID of a run, or the start of one, in lower case. It is "" without an argument.
-func patchRunArgument(c *cli.Context) (string, error) {
+func patchRunArgument(env *cmdenv.Env, c *cli.Context, api *client.Client) (string, error) {
 	if c.NArg() == 0 {
 		return "", nil
+	}
+	if c.Args().First() == run.Last {
+		return findLastRun(env, c, api)
 	}
 
 	const longestPrefix = 35 // run.IDPrefix does not match a complete ID, which has one more character
 	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
 	prefix := id[:min(len(id), longestPrefix)]
 	if !run.IDPrefix.MatchString(prefix) {
-		return "", cmdenv.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
+		return "", cmdenv.Usagef("invalid RUN %.64q: expected an ID, at least its first 4 characters, or last", c.Args().First()).
 			WithHint("find it with: fleet patch report --window NAME, or --since 7d")
 	}
 	return id, nil
+}
+
+// findLastRun resolves "last", and names that run, because it may not be the one that the user remembers.
+func findLastRun(env *cmdenv.Env, c *cli.Context, api *client.Client) (string, error) {
+	last, err := patching.OwnNewestRun(c.Context, api)
+	if err != nil {
+		return "", err
+	}
+	if !cmdenv.Opt.Quiet.Get(c) {
+		env.Say(fmt.Sprintf("%q is run %.8s (%s, %s)", run.Last, last.RunId, display.Count(len(last.Hosts), "host"), display.Ago(env.Now(), last.Started)))
+	}
+	return last.RunId, nil
 }
 
 // readReportStart reads --since, and prints a note if results that old are no longer kept.
@@ -95,7 +112,7 @@ func checkWindowKnown(c *cli.Context, api *client.Client, name string) error {
 }
 
 func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	id, err := patchRunArgument(c)
+	id, err := patchRunArgument(env, c, api)
 	if err != nil {
 		return err
 	}

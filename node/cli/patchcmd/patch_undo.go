@@ -34,12 +34,13 @@ func patchUndoCommand(env *cmdenv.Env) *cli.Command {
 The earlier versions come from the host's package cache, a snapshot, a peer or a repository.
 The plan names what cannot be undone; the exit code is then 2. Data and configuration are not restored.
 
+RUN is an ID, a prefix of one, or "last" for your own most recent installation.
 Without a SET, it works on all hosts of the run. The selected hosts, even those that the run
 did not reach, do not install the undone versions again until "fleet patch release".
 The run's --before, --after, --health, --via, --reboot and --timeout apply unless you set them.
 
 Examples:
-  fleet patch undo 3f2a91c4 --dry-run
+  fleet patch undo last --dry-run
   fleet patch undo 3f2a91c4 --only nginx
   fleet patch undo 3f2a91c4 web1` + patchExits,
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), rateControl, installFlags(), []cli.Flag{
@@ -53,7 +54,7 @@ Examples:
 
 // findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
 func findUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) (*patching.Undo, error) {
-	id, err := patchRunArgument(c)
+	id, err := patchRunArgument(env, c, api)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
 	"fleet/node/protocol/patchwire"
+	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
 
@@ -176,4 +177,27 @@ func (set *Set) reportActiveInstalls(ctx context.Context, api *client.Client) (w
 		}
 	}
 	return waits
+}
+
+// OwnNewestRun returns the caller's most recent installation. It passes over undos, so that repeating
+// an undo that has failed on some hosts still means the same run.
+func OwnNewestRun(ctx context.Context, api *client.Client) (*fleet.PatchRun, error) {
+	var req fleet.DescribePatchRunsRequest
+	for {
+		var page fleet.DescribePatchRunsResult
+		if err := ops.DescribePatchRuns.Call(ctx, api, req, &page); err != nil {
+			return nil, err
+		}
+		for _, r := range page.Runs {
+			if r.Operator == api.Operator() && !r.Undo {
+				return &r, nil
+			}
+		}
+
+		if page.NextToken == "" {
+			return nil, fleet.Errorf(fleet.NotFound, "no patch installation by %s is on record", api.Operator()).
+				WithHint("list the runs of all operators with: fleet patch report --since 30d")
+		}
+		req.NextToken = page.NextToken
+	}
 }
