@@ -26,7 +26,7 @@ func TestMistakenSelections(t *testing.T) {
 		w.check(t, 64, `^$`, `--label role=web --label env=staging`, args...)
 	}
 	w.stdin.WriteString("Schedule: rate(1 day)\nDuration: 1h\nLabels: [env!=Prod]\nTasks: [{Script: 'true'}]\n")
-	w.check(t, 64, `^$`, `did you mean env!=prod`, "window", "put", "w", "--file", "-")
+	w.check(t, 64, `^$`, `cannot exclude env=Prod`, "window", "put", "w", "--file", "-")
 	w.check(t, 64, `^$`, `--where is given more than once`, "run", "--all", "--where", "a", "--where", "b", "--", "true")
 	w.check(t, 1, `^$`, `did you mean role=web\?`, "run", "--label", "role=wbe", "--", "true")
 	w.check(t, 64, `^$`, `did you mean role=web\?`, "run", "--label", "role:web", "--", "true")

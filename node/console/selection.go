@@ -18,7 +18,7 @@ var selectionRoutes = []Route{read("selection.choices", listChoices), action("se
 // A selection is the host picker's fields, which mean the same as the CLI's flags.
 type selection struct {
 	Node    string   // a node set; "@*" is all hosts
-	Labels  []string // KEY=VALUE, KEY=A,B or KEY!=VALUE
+	Labels  []string // KEY=VALUE, KEY=A,B, KEY!=VALUE or KEY?!=VALUE
 	Exclude string   // a node set
 }
 
@@ -42,7 +42,7 @@ func (c *caller) resolve(ctx context.Context, s selection, request policy.Reques
 		sel.Exclude = []string{set}
 	}
 
-	notes, err := targets.CheckLabels(ctx, c.api, sel.Labels, sel.Without)
+	notes, err := targets.CheckLabels(ctx, c.api, s.Labels)
 	if err != nil {
 		return nil, err
 	}

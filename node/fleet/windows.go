@@ -44,6 +44,9 @@ type WindowTarget struct {
 	Labels  []LabelFilter `json:"Labels,omitempty"`
 	Without []LabelFilter `json:"Without,omitempty"` // hosts that match one of these are left out
 
+	// MustMatch has the filters of Without that a file did not write as KEY?!=VALUE. It is not stored.
+	MustMatch []LabelFilter `json:"-"`
+
 	// Nodes and Exclude hold the node sets as the user typed them. Only the resolved IDs select
 	// hosts. The ID of a replaced host matches its replacement.
 	Nodes       []string `json:"Nodes,omitempty"`

@@ -71,7 +71,7 @@ func reviewPeriod(c *cli.Context, now time.Time) (fleet.AuditPeriod, error) {
 // pastHosts returns the names or IDs of the hosts to review, or nil for all that ever existed.
 func pastHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) ([]string, error) {
 	// The voters look up plain names, because they also know those of removed hosts.
-	sets := strings.Join(selector.Sets, ",")
+	sets, _ := nodeset.Join(selector.Sets) // "" if they cannot be joined
 	hasFilters := len(selector.Exclude)+len(selector.Labels)+len(selector.Without) > 0
 	if sets != "" && !hasFilters && !strings.ContainsAny(sets, "@*?") {
 		if names, err := nodeset.Expand(sets, fleet.MaxHosts, nodeset.Fleet{}); err == nil && len(names) > 0 {

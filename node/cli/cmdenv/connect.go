@@ -120,6 +120,11 @@ func (e *Env) ConnectWith(c *cli.Context, prepare func(identity.Credential, *cli
 		api.Close()
 		return nil, err
 	}
+
+	// Servers such as the console select hosts too, but not for their own result.
+	if c.Command != nil && FlagOf(c.Command, Opt.Node.Name) != nil {
+		e.watchForSkippedHosts(c)
+	}
 	return api, nil
 }
 

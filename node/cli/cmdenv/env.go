@@ -84,7 +84,7 @@ type Env struct {
 	unlocked    identity.PrivateKey     // see Unlock
 	offers      map[string]CompleteFunc // see Offer
 	afterAction func(*client.Client)    // see WithCoverage
-	incomplete  bool                    // see ReportUnreadable
+	partialExit int                     // see ExitPartial
 }
 
 // ProgramPath returns the path of this binary, with symlinks resolved.

@@ -7,8 +7,8 @@ import (
 
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
-	"fleet/node/operator"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/nodeset"
 )
 
 // maxHostFile is the size limit of a host list file. It leaves room for a short comment after
@@ -16,7 +16,8 @@ import (
 const maxHostFile = 1 << 20
 
 // HostSets normalizes node set arguments. It also accepts files (@./FILE) and their contents
-// ("$(cat hosts)"), with optional commas, comments, byte order marks and CRLF line endings.
+// ("$(cat hosts)"), with optional commas, comments, byte order marks and CRLF line endings. Each line is
+// its own set, so the result can have more sets than there are values.
 func HostSets(values []string) ([]string, error) {
 	return readHostSets(values, new(targets.Origin))
 }
@@ -39,16 +40,18 @@ func readHostSets(values []string, origin *targets.Origin) ([]string, error) {
 				return nil, err
 			}
 			origin.Lines = append(origin.Lines, lines...)
-			set = joinHostLines(lines)
+			sets = append(sets, setsOfLines(lines)...)
 		case strings.ContainsAny(set, "\r\n"):
-			set = joinHostLines(hostLines("", set))
+			sets = append(sets, setsOfLines(hostLines("", set))...)
 		case isReference:
 			// Never read this file: the hosts of @web must not depend on the working directory.
 			if info, err := os.Stat(name); err == nil && !info.IsDir() {
 				origin.UnreadFiles = append(origin.UnreadFiles, name)
 			}
+			sets = append(sets, set)
+		default:
+			sets = append(sets, set)
 		}
-		sets = append(sets, set)
 	}
 	return sets, nil
 }
@@ -69,31 +72,54 @@ func readHostFile(path string) ([]targets.FileLine, error) {
 		return nil, Usagef("%s lists no hosts", path)
 	}
 
-	// Check the whole file first, because a list in brackets can span lines.
-	err = targets.CheckSet(joinHostLines(lines))
-	if err == nil {
-		return lines, nil
-	}
 	for _, line := range lines {
 		if err := targets.CheckSet(line.Set); err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", path, line.Number, err)
 		}
 	}
-	return nil, fmt.Errorf("%s: %w", path, err)
+	return lines, nil
 }
 
-// hostLines returns the lines that list hosts, without their comments.
+// hostLines returns the lines that list hosts, without their comments. A list in brackets can span
+// lines, which then count as one.
 func hostLines(path, text string) (lines []targets.FileLine) {
+	var open []string // the parts of the last line, while its brackets are open
 	for i, line := range strings.Split(text, "\n") {
 		set, _, _ := strings.Cut(line, "#")
 		set = strings.Trim(set, ", \t\r")
-		if set != "" {
+		if set == "" {
+			continue
+		}
+
+		if open == nil {
 			lines = append(lines, targets.FileLine{File: path, Number: i + 1, Set: set})
+		}
+		opening, closing := strings.LastIndexByte(set, '['), strings.LastIndexByte(set, ']')
+		switch {
+		case opening > closing, open != nil && closing < 0:
+			open = append(open, set)
+		case open != nil:
+			lines[len(lines)-1].Set = strings.Join(append(open, set), ",")
+			open = nil
 		}
 	}
 	return lines
 }
 
-func joinHostLines(lines []targets.FileLine) string {
-	return strings.Join(operator.Map(lines, func(line targets.FileLine) string { return line.Set }), ",")
+// setsOfLines returns node sets whose union has the hosts of the lines. The plain lists become one
+// set, so that one error names all of their unknown hosts. Without lines, the result is one empty set.
+func setsOfLines(lines []targets.FileLine) (sets []string) {
+	var lists []string
+	for _, line := range lines {
+		if nodeset.IsList(line.Set) {
+			lists = append(lists, line.Set)
+		} else {
+			sets = append(sets, line.Set)
+		}
+	}
+
+	if len(lists) > 0 || len(sets) == 0 {
+		sets = append(sets, strings.Join(lists, ","))
+	}
+	return sets
 }

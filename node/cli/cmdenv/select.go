@@ -3,6 +3,7 @@ package cmdenv
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -125,26 +126,25 @@ func checkSelector(c *cli.Context, s *targets.Selector) error {
 // commands listed here do not: they are read-only, or their --label has a different syntax.
 func ActsOnLabels(command string) bool {
 	exempt := []string{
-		"node ls", "inventory outliers", "patch status", "activation create", "role put", "param grant put", "param grant rm",
+		"node ls", "inventory outliers", "patch status", "access who", "cve ls", "cve show",
+		"hardening ls", "hardening report", "hardening rules",
+		"activation create", "role put", "param grant put", "param grant rm",
 	}
 	return !slices.Contains(exempt, command)
 }
 
-// checkLabels stops a command whose --label is evidently a mistake.
+// checkLabels stops a command whose --label would select more hosts than intended.
 func (e *Env) checkLabels(c *cli.Context, api *client.Client) error {
 	if !Opt.Label.IsSet(c) || !ActsOnLabels(RunningCommand(c)) {
 		return nil
 	}
 
-	with, without, err := LabelFilters(c)
+	with, _, err := LabelFilters(c)
 	if err != nil {
 		return err
 	}
-	if command := RunningCommand(c); command == "window put" || command == "state put" {
-		without = nil // windows.Resolve checks excluded labels later, for both flags and files
-	}
 
-	notes, err := targets.CheckLabels(c.Context, api, with, without)
+	notes, err := targets.CheckLabels(c.Context, api, Opt.Label.Get(c))
 	passedCheck := err == nil && len(notes) == 0
 
 	// A "put" command stores its labels. One that matches no host may be a typo, but it may also be
@@ -214,6 +214,7 @@ func (e *Env) NodesFor(c *cli.Context, api *client.Client, args []string, reques
 	if !api.Limited() {
 		return ResolveNodes(c, api, args)
 	}
+	e.watchForSkippedHosts(c)
 	s, err := expandArguments(c, api, args, requests...)
 	if err != nil {
 		return nil, err
@@ -250,6 +251,39 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", queried)
 	}
 	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), queried, FoldViews(s.Nodes))})
+	return e.reportUndecided(c, api, s, answer.Unknown)
+}
+
+// reportUndecided names the hosts that --where has left out of s without current data about them.
+// They may match, so the command exits with ExitSome.
+func (e *Env) reportUndecided(c *cli.Context, api *client.Client, s *targets.Selection, unknown []fleet.UnknownFacts) error {
+	undecided := map[fleet.NodeID]string{}
+	for _, u := range unknown {
+		undecided[u.InstanceId] = u.Name
+	}
+	for _, n := range s.Nodes {
+		delete(undecided, n.InstanceId)
+	}
+
+	if Opt.Online.Get(c) { // offline hosts would be skipped anyway
+		const strict = false
+		offline, err := targets.Offline(c.Context, api, undecided, strict)
+		if err != nil {
+			return err
+		}
+		for id := range offline {
+			delete(undecided, id)
+		}
+	}
+
+	if len(undecided) > 0 {
+		names := nodeset.Fold(slices.Collect(maps.Values(undecided)))
+		e.WarningLines([]fleet.Warning{{
+			Message: "skipping hosts for which the answer to --where is unknown: " + names,
+			Remedy:  "to leave them out on purpose, add --exclude " + ShellWord(names),
+		}})
+		e.ExitPartial(ExitSome)
+	}
 	return nil
 }
 

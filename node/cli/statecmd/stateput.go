@@ -214,6 +214,9 @@ func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	if err != nil {
 		return nil, err
 	}
+	if err := associations.CheckExclusions(c.Context, api, in.Content, old); err != nil {
+		return nil, err
+	}
 	if err := associations.ChooseShell(c.Context, api, in.Content, old); err != nil {
 		return nil, err
 	}

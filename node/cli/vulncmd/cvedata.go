@@ -138,7 +138,7 @@ Example:
 					cmdenv.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
 					cmdenv.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, cmdenv.OneArg, cmdenv.Connected(riskAccept)),
+			}, cmdenv.OneArg, withRequiredLabels(cmdenv.Connected(riskAccept))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks",
 				Description: "Example:\n  fleet cve risk ls" + cmdenv.RequestExits,

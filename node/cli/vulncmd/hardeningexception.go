@@ -38,7 +38,7 @@ Example:
 					opt.Profile.Define("accept it only in `PROFILE`"),
 					opt.Name.Define("store it as `NAME`, so that a rule can have several exceptions (default: RULE)"),
 				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
-			}, cmdenv.OneArg, cmdenv.Connected(exceptionPut)),
+			}, cmdenv.OneArg, withRequiredLabels(cmdenv.Connected(exceptionPut))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the exceptions",
 				Description: "Example:\n  fleet hardening exception ls" + cmdenv.RequestExits,

@@ -35,7 +35,7 @@ Examples:
 					cmdenv.Opt.Label.Define("include the hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 					cmdenv.Opt.All.Define("include all hosts", "a"),
 				}, cmdenv.ClientFlags()),
-			}, cmdenv.OneArg, cmdenv.Connected(groupPut))),
+			}, cmdenv.OneArg, withRequiredLabels(cmdenv.Connected(groupPut)))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the groups and their hosts",
 				Description: "Example:\n  fleet hardening group ls" + cmdenv.RequestExits,

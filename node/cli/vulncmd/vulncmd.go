@@ -64,6 +64,16 @@ func selectedHosts(env *cmdenv.Env, c *cli.Context, api *client.Client) ([]fleet
 	return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
 }
 
+// withRequiredLabels rejects an exclusion before the command connects, which would advise KEY?!=VALUE.
+func withRequiredLabels(action cmdenv.Action) cmdenv.Action {
+	return func(env *cmdenv.Env, c *cli.Context) error {
+		if _, err := requiredLabels(c); err != nil {
+			return err
+		}
+		return action(env, c)
+	}
+}
+
 // requiredLabels returns the values of --label as a definition stores them: KEY, KEY=VALUE or KEY=A,B.
 func requiredLabels(c *cli.Context) (labels []string, _ error) {
 	with, without, err := cmdenv.LabelFilters(c)

@@ -275,6 +275,9 @@ func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in windowI
 	if err != nil {
 		return none, err
 	}
+	if err := windows.CheckExclusions(c.Context, api, in.Content, old); err != nil {
+		return none, err
+	}
 	if err := windows.ApplyDefaults(c.Context, api, in.Content, old); err != nil {
 		return none, err
 	}

@@ -27,6 +27,9 @@ func resolveAssociation(ctx context.Context, api *client.Client, store commandbu
 	if err != nil {
 		return nil, f.Locate(err)
 	}
+	if err := associations.CheckExclusions(ctx, api, &f.Association, old.Bytes()); err != nil {
+		return nil, f.Locate(err)
+	}
 	if err := associations.ChooseShell(ctx, api, &f.Association, old.Bytes()); err != nil {
 		return nil, err
 	}

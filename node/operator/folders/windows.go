@@ -55,6 +55,9 @@ func resolveWindow(ctx context.Context, api *client.Client, store commandbuild.S
 	if err != nil {
 		return nil, err
 	}
+	if err := windows.CheckExclusions(ctx, api, w, old.Bytes()); err != nil {
+		return nil, err
+	}
 	if err := windows.ApplyDefaults(ctx, api, w, old.Bytes()); err != nil {
 		return nil, err
 	}

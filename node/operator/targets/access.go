@@ -205,6 +205,14 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 	return err
 }
 
+type onSkipKey struct{}
+
+// OnSkip returns a context in which Restrict calls f if it removes hosts that the caller asked for by
+// label, pattern or saved target. A selection of all hosts asks only for those that the roles allow.
+func OnSkip(ctx context.Context, f func()) context.Context {
+	return context.WithValue(ctx, onSkipKey{}, f)
+}
+
 // Restrict removes the hosts on which the caller's roles do not allow a request, and adds
 // a note about them. It returns a denial if one of them was named, or if none is left.
 func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
@@ -248,6 +256,9 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 	s.Nodes = kept
 	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",
 		operator.Count(len(skipped), "host"), nodeset.Fold(Names(skipped))))
+	if onSkip, ok := ctx.Value(onSkipKey{}).(func()); ok && !s.anyHost {
+		onSkip()
+	}
 
 	// The voters also skip disallowed hosts when they evaluate labels, but reject the whole
 	// command if one of those is an eligible non-voter. In that case, list the hosts by ID

@@ -140,7 +140,7 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 	}
 
 	// s shares the map d.explicit, which Expand fills.
-	s := &Selection{named: true, access: d.access, explicit: d.explicit}
+	s := &Selection{named: true, access: d.access, explicit: d.explicit, anyHost: isEveryHost(sets)}
 	if s.Nodes, err = d.Expand(option, sets); err != nil {
 		return nil, err
 	}

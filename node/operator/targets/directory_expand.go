@@ -15,8 +15,8 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// Expand returns the nodes in the node sets. An unknown or ambiguous name is an error even in
-// an exclusion, where it is probably a typo for a host that should be excluded.
+// Expand returns the nodes in the node sets. An unknown or ambiguous name is an error, and so is
+// a subtracted pattern that matches no host.
 func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, error) {
 	var nodes []fleet.NodeView
 	seen := map[fleet.NodeID]bool{}
@@ -31,6 +31,9 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			// An empty set must not fall back to other selectors.
 			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.rolesSuffix())
 			return nil, operator.InOption(option, empty.WithHint("list them with: fleet node ls"))
+		}
+		if err := d.checkSubtracted(text); err != nil {
+			return nil, err
 		}
 
 		for _, id := range ids {

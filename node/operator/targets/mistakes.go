@@ -4,7 +4,6 @@ package targets
 // typo can only be recognized by comparing with the hosts' actual labels.
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -33,103 +32,77 @@ func labelValuesOf(nodes []fleet.NodeView) labelValues {
 	return known
 }
 
-// CheckLabels rejects filters that evidently select more hosts than intended, and notes
-// those that may. A value that some host has always passes.
-func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.LabelFilter) (notes []string, _ error) {
-	hasAlternatives := slices.ContainsFunc(with, func(f fleet.LabelFilter) bool { return len(f.Values) > 1 })
-	if len(without) == 0 && !hasAlternatives {
-		return nil, nil // a typo here cannot select extra hosts
-	}
-
-	// A caller who may not list hosts is checked as if no host had labels.
+// readLabelValues returns the labels of the hosts that the caller can read.
+func readLabelValues(ctx context.Context, api *client.Client) (labelValues, error) {
 	nodes, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil && fleet.KindOf(err) != fleet.Denied {
 		return nil, err
 	}
-	return labelValuesOf(nodes).check(with, without)
+	return labelValuesOf(nodes), nil
 }
 
-func (known labelValues) check(with, without []fleet.LabelFilter) (notes []string, _ error) {
-	var filters []typedFilter
-	for _, f := range with {
-		filters = append(filters, typedFilter{LabelFilter: f})
+// CheckLabels rejects label selectors that would select more hosts than intended. It returns
+// notes about alternative values that look mistyped.
+func CheckLabels(ctx context.Context, api *client.Client, texts []string) (notes []string, _ error) {
+	var selectors []labelSelector
+	for _, text := range texts {
+		s, err := parseLabel(text)
+		if err != nil {
+			return nil, err
+		}
+		if s.negated || len(s.Values) > 1 { // a typo in any other selector matches no host
+			selectors = append(selectors, s)
+		}
 	}
-	for _, f := range without {
-		filters = append(filters, typedFilter{LabelFilter: f, negated: true})
+	if len(selectors) == 0 {
+		return nil, nil
 	}
 
-	for _, f := range filters {
-		for i := range f.Values {
-			note, err := known.checkValue(f, i, without)
-			if err != nil {
-				return nil, err
-			}
-			if note != "" {
-				notes = append(notes, note)
-			}
+	known, err := readLabelValues(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range selectors {
+		if err := known.check(s); err != nil {
+			return nil, err
+		}
+		if !s.negated {
+			notes = append(notes, known.mistypedValues(s.LabelFilter)...)
 		}
 	}
 	return notes, nil
 }
 
-// typedFilter is one label selector: KEY=A,B or, if it is negated, KEY!=A,B.
-type typedFilter struct {
-	fleet.LabelFilter
-	negated bool
+// check returns an error if a selector would select more hosts than intended.
+func (known labelValues) check(s labelSelector) error {
+	for i, value := range s.Values {
+		afterComma := i > 0
+		switch {
+		case known[s.Key][value]:
+		case afterComma && known.isSelector(s.Key, value): // role=web,env=prod
+			return operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", s, s.Key, value).
+				WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(s.String()))
+		case s.negated && fleet.CheckLabel(s.Key, value) != nil, // env!=prod*
+			afterComma && strings.HasPrefix(value, "!"): // role=web,!db
+			return operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", s, value).
+				WithHint("values are not patterns; list them as in --label KEY!=A,B")
+		}
+	}
+
+	if s.negated && !s.mayBeAbsent {
+		return known.checkExcluded(s.LabelFilter)
+	}
+	return nil
 }
 
-// checkValue returns an error if the value of f at an index is evidently a mistake, and a note
-// if it may be one. without has all negated filters.
-func (known labelValues) checkValue(f typedFilter, index int, without []fleet.LabelFilter) (note string, _ error) {
-	value := f.Values[index]
-	if known[f.Key][value] {
-		return "", nil
+// mistypedValues returns a note for each value of f that no host has, but that resembles a real one.
+func (known labelValues) mistypedValues(f fleet.LabelFilter) (notes []string) {
+	for _, value := range f.Values {
+		if nearKey, nearValue := known.nearest(f.Key, value); nearValue != "" && !known[f.Key][value] {
+			notes = append(notes, fmt.Sprintf("no host has %s=%s; did you mean %s=%s?", f.Key, value, nearKey, nearValue))
+		}
 	}
-
-	nearKey, nearValue := known.nearest(f.Key, value)
-	misspelled := nearValue != "" && sameWord(nearValue, value)
-	if misspelled && listed(slices.Concat(without, []fleet.LabelFilter{f.LabelFilter}), nearKey, nearValue) {
-		return "", nil // the filters deliberately list several spellings
-	}
-
-	op := "="
-	if f.negated {
-		op = "!="
-	}
-	typed := f.Key + op + strings.Join(f.Values, ",")
-	afterComma := index > 0
-
-	// These mistakes would select more hosts than intended.
-	switch {
-	case afterComma && known.isSelector(f.Key, value): // role=web,env=prod
-		return "", operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
-			WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
-	case f.negated && strings.Contains(value, " ") && known.isSelector(f.Key, value): // role!=db env=prod
-		return "", operator.Usagef("label %s: no host has the value %q, so it excludes nothing", typed, value).
-			WithHint("to require several labels, repeat --label for each")
-	case f.negated && fleet.CheckLabel(f.Key, value) != nil,
-		afterComma && strings.HasPrefix(value, "!"): // role=web,!db
-		return "", operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
-			WithHint("values are not patterns; list them as in --label KEY!=A,B")
-	case f.negated && misspelled && sameWord(nearKey, f.Key): // env!=Prod, where hosts have env=prod
-		return "", operator.Usagef("label %s: no host has %s=%s, so it excludes nothing", typed, f.Key, value).
-			WithHint("did you mean %s!=%s?", nearKey, nearValue)
-	}
-
-	// Any other unknown value may be intended.
-	switch {
-	case nearValue != "":
-		return fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, nearKey+op+nearValue), nil
-	case f.negated:
-		return fmt.Sprintf("%s!=%s excludes nothing: no host has that label; list the labels with: fleet node ls", f.Key, value), nil
-	case afterComma && known[value] != nil: // role=web,env, where env is a key
-		return fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key), nil
-	}
-	return "", nil
-}
-
-func listed(filters []fleet.LabelFilter, key, value string) bool {
-	return slices.ContainsFunc(filters, func(f fleet.LabelFilter) bool { return f.Key == key && slices.Contains(f.Values, value) })
+	return notes
 }
 
 // isSelector reports whether a value in the list of a key was meant as a second label.
@@ -176,44 +149,10 @@ func nearestWord(words []string, typed string) string {
 	if slices.Contains(words, typed) {
 		return typed
 	}
-	if i := slices.IndexFunc(words, func(w string) bool { return sameWord(w, typed) }); i >= 0 {
+	if i := slices.IndexFunc(words, func(w string) bool { return strings.EqualFold(w, typed) }); i >= 0 {
 		return words[i]
 	}
 	return nodeset.Nearest(words, typed)
-}
-
-// abbreviations has the environments that teams spell in several ways.
-var abbreviations = map[string]string{"production": "prod", "prd": "prod", "staging": "stage", "stg": "stage", "development": "dev"}
-
-// sameWord reports whether a and b are equal apart from case, stray spaces or equal signs, a
-// common abbreviation, or two swapped letters. Other small differences, as between b6 and b7,
-// may be intended.
-func sameWord(a, b string) bool {
-	a = strings.ToLower(a)
-	b = strings.ToLower(strings.Trim(b, " ="))
-	if differBySwappedLetters(a, b) {
-		return true
-	}
-	return cmp.Or(abbreviations[a], a) == cmp.Or(abbreviations[b], b)
-}
-
-// differBySwappedLetters reports whether swapping two adjacent letters of b gives a, as with "prod"
-// and "prdo". Both must be in lower case. Digits do not count: rack12 is not a typo for rack21.
-func differBySwappedLetters(a, b string) bool {
-	const minLength = 3
-	if len(b) < minLength {
-		return false
-	}
-
-	for i := 1; i < len(b); i++ {
-		bothLetters := b[i-1] >= 'a' && b[i] >= 'a'
-		swapped := []byte(b)
-		swapped[i-1], swapped[i] = b[i], b[i-1]
-		if bothLetters && a == string(swapped) {
-			return true
-		}
-	}
-	return false
 }
 
 // SuggestLabel explains why filters matched no host, or returns "".

@@ -1,6 +1,7 @@
 package targets
 
 import (
+	"slices"
 	"testing"
 
 	"fleet/node/fleet"
@@ -12,22 +13,29 @@ func TestLabelMistakes(t *testing.T) {
 		{Labels: map[string]string{"role": "web", "env": "prod", "rack": "b12", "dn": "ou=a"}},
 		{Labels: map[string]string{"role": "db", "env": "staging", "dn": "env=x"}},
 	})
-	for want, selectors := range map[string][]string{
-		"error": {
+	for wantRefusal, selectors := range map[bool][]string{
+		true: {
 			"role=web,env=staging", "role=web, env!=prod", "role=web,evn=staging", "role!=db,env=staging", "role=web,!rack",
 			"dn=ou=a,role=web", "env!=Prod", "env!=prdo", "evn!=prod", "env!==prod", "env!=prod*", "env!=staging, prod",
-			"env!=prod role=web", "env!=prd", "env!=production",
+			"env!=prod role=web", "env!=prd", "env!=production", "env!=", "env!=prod2", "rack!=b21", "role!=prod",
+			"environment!=prod", "env!=prod,production", "env?!=prod*", "role?!=db,env=staging",
 		},
-		"note": {"role=db,wbe", "role=web,rack", "env!=", "env!=prod2", "rack!=b21", "role!=prod", "environment!=prod"},
-		"":     {"role=web,db", "role=web,cache", "dn=ou=a,env=x", "dn=ou=a,ou=future", "env!=prod", "env!=prod,production"},
+		false: {
+			"role=web,db", "role=web,cache", "role=db,wbe", "dn=ou=a,env=x", "dn=ou=a,ou=future",
+			"env!=prod", "env!=prod,staging", "env?!=prod,production", "maintenance?!=true",
+		},
 	} {
 		for _, text := range selectors {
-			with, without, err := ParseLabels([]string{text})
+			selector, err := parseLabel(text)
 			testcheck.NoError(t, err)
-			notes, err := known.check(with, without)
-			if (err != nil) != (want == "error") || (len(notes) > 0) != (want == "note") {
-				t.Errorf("%s: notes %q, error %v; want %q", text, notes, err, want)
+			if err := known.check(selector); (err != nil) != wantRefusal {
+				t.Errorf("%s: got error %v, want a refusal: %t", text, err, wantRefusal)
 			}
 		}
+	}
+
+	notes := known.mistypedValues(fleet.LabelFilter{Key: "role", Values: []string{"db", "wbe", "cache"}})
+	if want := []string{"no host has role=wbe; did you mean role=web?"}; !slices.Equal(notes, want) {
+		t.Errorf("got notes %q, want %q", notes, want)
 	}
 }

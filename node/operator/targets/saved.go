@@ -4,7 +4,6 @@ import (
 	"context"
 	"reflect"
 	"slices"
-	"strings"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -97,7 +96,10 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 	if err != nil {
 		return nil, err
 	}
+	return d.membersOf(t)
+}
 
+func (d *Directory) membersOf(t fleet.TargetView) (*Members, error) {
 	others := d.target
 	d.target = func(name string) (*fleet.TargetView, error) {
 		if name == string(t.Name) {
@@ -117,14 +119,24 @@ func MembersOf(ctx context.Context, api *client.Client, t fleet.TargetView) (*Me
 }
 
 // Save stores a target. It may select no hosts yet, but one that cannot be resolved is
-// rejected. Saving an unchanged target changes nothing.
+// rejected, as is a new exclusion that matches no host. Saving an unchanged target changes nothing.
 func Save(ctx context.Context, api *client.Client, name fleet.TargetName, description string, sets []string,
 	labels []fleet.LabelFilter) (*Members, error) {
-	req := fleet.PutTargetRequest{Name: name, Description: description, NodeSet: strings.Join(sets, ",")}
+	union, ok := nodeset.Join(sets)
+	if !ok {
+		return nil, operator.Usagef("a saved target can have only one node set that uses !, & or ^").
+			WithHint("save each of them as a target, then combine those: fleet target put %s @FIRST,@SECOND", name)
+	}
+	req := fleet.PutTargetRequest{Name: name, Description: description, NodeSet: union}
 	for _, t := range labelTargets(labels) {
 		req.Targets = append(req.Targets, fleet.Target(t))
 	}
-	m, err := MembersOf(ctx, api, fleet.TargetView{Name: name, NodeSet: req.NodeSet, Targets: req.Targets})
+
+	d, err := NewDirectory(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	m, err := d.membersOf(fleet.TargetView{Name: name, NodeSet: req.NodeSet, Targets: req.Targets})
 	if err != nil {
 		return nil, err
 	}
@@ -143,6 +155,13 @@ func Save(ctx context.Context, api *client.Client, name fleet.TargetName, descri
 		if reflect.DeepEqual(req, stored) {
 			m.Target = old[0]
 			return m, nil
+		}
+	}
+
+	// A stored node set outlives the hosts that it excludes.
+	if isStored := err == nil && old[0].NodeSet == union; !isStored {
+		if err := d.checkSubtracted(union); err != nil {
+			return nil, err
 		}
 	}
 

@@ -15,35 +15,6 @@ import (
 
 const maxSearchWords = 20
 
-// ParseLabels reads label selectors: KEY, KEY=VALUE, KEY=A,B or KEY!=VALUE.
-func ParseLabels(texts []string) (with, without []fleet.LabelFilter, err error) {
-	for _, text := range texts {
-		key, values, hasValues := strings.Cut(text, "=")
-		key, negated := strings.CutSuffix(key, "!")
-		lacksValue := negated && !hasValues
-		if key == "" || lacksValue {
-			return nil, nil, operator.Usagef("invalid --label %q: expected KEY, KEY=VALUE or KEY!=VALUE", text)
-		}
-		if err := fleet.CheckLabel(key, ""); err != nil { // no host can have an invalid key
-			if fixed := respell(text); fixed != "" {
-				err = fleet.Errorf(fleet.Invalid, "%w", err).WithHint("did you mean %s?", fixed)
-			}
-			return nil, nil, err
-		}
-
-		f := fleet.LabelFilter{Key: key}
-		if hasValues {
-			f.Values = strings.Split(values, ",")
-		}
-		if negated {
-			without = append(without, f)
-		} else {
-			with = append(with, f)
-		}
-	}
-	return with, without, nil
-}
-
 // Search returns a copy of those nodes that match every word of text, in their order.
 // A word is a label selector (role=web), a node set (web[01-20], @TARGET), or any part of
 // a name, address or label value. IDs match by their beginning. Double quotes keep spaces

@@ -61,6 +61,7 @@ type Selection struct {
 	access    *Access
 	operation string                // the operation last passed to Restrict
 	explicit  map[fleet.NodeID]bool // named by the caller, not matched
+	anyHost   bool                  // only exclusions, if any, limit the hosts
 }
 
 // Named selects exactly these hosts.
@@ -98,6 +99,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	}
 
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
+	s.anyHost = len(sel.Labels) == 0 && isEveryHost(sel.Sets)
 	if err := s.find(ctx, api, sel); err != nil {
 		return nil, sel.Origin.Explain(ctx, api, err)
 	}
@@ -112,6 +114,11 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 		return s, nil // only a list of IDs has a size limit
 	}
 	return s, s.checkSize()
+}
+
+// isEveryHost reports whether node sets do not narrow a selection.
+func isEveryHost(sets []string) bool {
+	return len(sets) == 0 || slices.Contains(sets, "@"+everyNode) || slices.Contains(sets, everyNode)
 }
 
 // find sets the visible hosts that match a selector.
@@ -139,7 +146,7 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 			return err
 		}
 	}
-	excluded, err := d.Expand("exclude", sel.Exclude)
+	excluded, err := d.ExpandExcluded("exclude", sel.Exclude)
 	if err != nil {
 		return err
 	}

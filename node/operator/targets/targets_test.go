@@ -55,6 +55,8 @@ func TestNodeSets(t *testing.T) {
 		{"wbe01", "", `host "wbe01" not found`},
 		{"web[01-05],db[1-4]", "", "hosts not found: db[3-4],web[04-05]"},
 		{"web01!web77", "", `host "web77" not found`},
+		{"web*!zzz*", "", "cannot exclude zzz*"},
+		{"web01!db*", "web01", ""},
 		{"twin", "", "2 hosts are named twin"},
 		{"web01!twin", "", "2 hosts are named twin"},
 		{"@nothere", "", `saved target "nothere" not found`},

@@ -54,11 +54,11 @@ func (s *Selection) Where(ctx context.Context, api *client.Client, sql string) (
 	}
 
 	// The query covers more than the selection, so drop the other hosts with unknown inventory.
-	selected := map[string]bool{}
-	for _, n := range s.Nodes {
-		selected[n.Name] = true
-	}
-	result.Unknown = slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool { return !selected[u.Name] })
+	selected := NamesByID(s.Nodes)
+	result.Unknown = slices.DeleteFunc(result.Unknown, func(u fleet.UnknownFacts) bool {
+		_, isSelected := selected[u.InstanceId]
+		return !isSelected
+	})
 	result.Hosts = len(s.Nodes)
 
 	err := s.Keep(func(n fleet.NodeView) bool { return isListed(n, found) })

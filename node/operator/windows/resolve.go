@@ -96,26 +96,17 @@ func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) err
 
 // resolve converts the node sets of a target, such as web[1-3] or @prod, to labels or IDs.
 func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err error) {
-	// A typo in an exclusion would select the hosts that it was meant to leave out.
-	notes, err := targets.CheckLabels(ctx, r.api, nil, t.Without)
-	if err != nil {
-		return window.InField("Labels", err)
-	}
-	for _, note := range notes {
-		r.notef("%s", note)
-	}
-
 	if err := r.useLabels(ctx, t); err != nil {
 		return window.InField("Nodes", err)
 	}
 	if len(t.Nodes) > 0 {
-		t.InstanceIds, err = r.expand(ctx, t.Nodes)
+		t.InstanceIds, err = r.expand(ctx, t.Nodes, (*targets.Directory).Expand)
 		if err != nil {
 			return window.InField("Nodes", err)
 		}
 	}
 	if len(t.Exclude) > 0 {
-		t.ExcludeIds, err = r.expand(ctx, t.Exclude)
+		t.ExcludeIds, err = r.expand(ctx, t.Exclude, (*targets.Directory).ExpandExcluded)
 		if err != nil {
 			return window.InField("Exclude", err)
 		}
@@ -160,9 +151,12 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 	return nil
 }
 
+// An expander is a method of Directory that looks up node sets.
+type expander func(d *targets.Directory, option string, sets []string) ([]fleet.NodeView, error)
+
 // expand returns the sorted IDs of the hosts that node sets match now. It adds a note if the sets
 // have a wildcard or a saved target, which the user may expect to match future hosts too.
-func (r *resolver) expand(ctx context.Context, sets []string) (ids []fleet.NodeID, err error) {
+func (r *resolver) expand(ctx context.Context, sets []string, lookUp expander) (ids []fleet.NodeID, err error) {
 	if r.hosts == nil {
 		r.hosts, err = targets.NewDirectory(ctx, r.api)
 		if err != nil {
@@ -170,7 +164,7 @@ func (r *resolver) expand(ctx context.Context, sets []string) (ids []fleet.NodeI
 		}
 	}
 
-	nodes, err := r.hosts.Expand("", sets)
+	nodes, err := lookUp(r.hosts, "", sets)
 	if err != nil {
 		return nil, err
 	}

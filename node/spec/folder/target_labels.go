@@ -62,13 +62,15 @@ func readShortLabels(t *fleet.WindowTarget, key string, item *value) error {
 	}
 
 	for _, label := range labels {
-		f, negated, err := parseFilter(label)
+		f, op, err := parseFilter(label)
 		switch {
 		case err != nil:
 			return item.Errorf("invalid label %.140q: %v", label, err)
-		case negated && key == "Without":
-			return item.Errorf("invalid label %.140q: Without already negates its labels: write KEY=VALUE", label)
-		case negated:
+		case op != equals && key == "Without":
+			return item.Errorf("invalid label %.140q: Without already negates its labels: write KEY=VALUE, or move it to Labels", label)
+		case op == differsIfPresent:
+			t.Without = append(t.Without, f)
+		case op == differs:
 			addFilter(t, "Without", f)
 		default:
 			addFilter(t, key, f)
@@ -81,29 +83,44 @@ func readShortLabels(t *fleet.WindowTarget, key string, item *value) error {
 func addFilter(t *fleet.WindowTarget, key string, f fleet.LabelFilter) {
 	if key == "Without" {
 		t.Without = append(t.Without, f)
+		t.MustMatch = append(t.MustMatch, f)
 	} else {
 		t.Labels = append(t.Labels, f)
 	}
 }
 
-// parseFilter reads KEY, KEY=A,B or KEY!=A,B.
-func parseFilter(text string) (f fleet.LabelFilter, negated bool, err error) {
+// A labelOperator is what separates the key of a filter from its values.
+type labelOperator int
+
+const (
+	equals           labelOperator = iota // KEY=A,B, or only KEY
+	differs                               // KEY!=A,B
+	differsIfPresent                      // KEY?!=A,B, for a label that no host needs to have
+)
+
+// parseFilter reads a label filter in its short form.
+func parseFilter(text string) (f fleet.LabelFilter, op labelOperator, err error) {
 	key, list, hasValues := strings.Cut(text, "=")
-	key, negated = strings.CutSuffix(key, "!")
+	if before, ok := strings.CutSuffix(key, "?!"); ok {
+		key, op = before, differsIfPresent
+	} else if before, ok := strings.CutSuffix(key, "!"); ok {
+		key, op = before, differs
+	}
+
 	f.Key = strings.TrimSpace(key)
 	switch {
-	case negated && !hasValues:
-		return f, false, errors.New("expected KEY, KEY=VALUE or KEY!=VALUE")
+	case op != equals && !hasValues:
+		return f, op, errors.New("expected KEY, KEY=VALUE or KEY!=VALUE")
 	case strings.Contains(list, "="):
-		return f, false, errors.New("write each label as an item of a list")
+		return f, op, errors.New("write each label as an item of a list")
 	case strings.ContainsAny(list, "*?") || strings.HasPrefix(list, "!"):
-		return f, false, errors.New("values are not patterns: write KEY=A,B or KEY!=VALUE")
+		return f, op, errors.New("values are not patterns: write KEY=A,B or KEY!=VALUE")
 	case hasValues:
 		for value := range strings.SplitSeq(list, ",") {
 			f.Values = append(f.Values, strings.TrimSpace(value))
 		}
 	}
-	return f, negated, fleet.CheckLabel(f.Key, "")
+	return f, op, fleet.CheckLabel(f.Key, "")
 }
 
 // filterOf reads a map with Key and Values.
