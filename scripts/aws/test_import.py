@@ -68,9 +68,9 @@ def export(aws):
 
 
 def import_export(aws, admin):
-    """Imports the export as the manual does, and returns what that printed."""
+    """Imports the export as the manual does, and returns what that printed. Exit code 2 means that it left something out."""
     values = aws.run("aws ssm get-parameters-by-path --path / --recursive --with-decryption --output json")
-    return admin.run(f"fleet import --account - {aws.dir}/ssm/*.json --to infra --secrets 2>&1", input=values)
+    return admin.run(f"fleet import --account - {aws.dir}/ssm/*.json --to infra --secrets 2>&1 || [ $? = 2 ]", input=values)
 
 
 def pick(item, fields):

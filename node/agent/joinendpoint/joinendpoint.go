@@ -49,6 +49,12 @@ func New(cfg Config) *enrollment.Server {
 			return nil, outside
 		},
 		Twins: func(node *fleet.Node) []fleet.NodeID { return hostsWithSameName(cfg.Voter(), node) },
+		Activation: func(id fleet.ActivationID) *fleet.Activation {
+			if m := cfg.Voter(); m != nil {
+				return m.Store().Activation(id)
+			}
+			return nil
+		},
 		Issuing: func() (*enrollment.Issuing, error) {
 			if m := cfg.Voter(); m != nil {
 				return m.Member.Issuing()

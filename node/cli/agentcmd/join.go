@@ -53,7 +53,8 @@ Examples:
   fleet join --rejoin
   fleet join --rejoin 10.0.0.5:7790 10.0.0.6:7790
 
-Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage error`,
+Exit codes: 0 success, 1 failed, 2 the host was already enrolled, but not as requested,
+3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.TokenFile.Define("`FILE` with the join token from \"fleet activation create\"; - reads stdin"),
 			opt.ActivationID.Define("`ID` of an activation from the SSM API; the token is then its activation code"),
@@ -115,6 +116,7 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 			Message: "nothing was joined: this host has a fleet of its own, " + enrolled.Name,
 			Remedy:  strings.ReplaceAll(hint, "\n", " "),
 		}})
+		env.ExitPartial(cmdenv.ExitSome)
 	}
 	return resumeEnrollment(env, c, cfg, enrolled)
 }
@@ -182,6 +184,7 @@ func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *en
 	if root := enrolled.Root(); token.Root != fleet.Sum(root[:]) {
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
+	reportMissingLabels(c.Context, env, cfg, token)
 	return resumeEnrollment(env, c, cfg, enrolled)
 }
 

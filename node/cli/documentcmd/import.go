@@ -47,8 +47,8 @@ Examples:
   fleet import prod.env --prefix /app/prod --to infra
   fleet import prod.env --prefix /app/prod --to infra --secrets --as-secret '*PASSWORD'
 
-Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
-4 permission denied, 64 usage error`,
+Exit codes: 0 success, 1 file error or request failed, 2 something was left out,
+3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.To.Define("write to the folder `DIR`, creating it if necessary"),
 			opt.Account.Define("convert the files as one AWS account, and store its Session documents in the fleet"),
@@ -93,6 +93,9 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 
 	// What was left out comes last, where a long list of files cannot hide it.
 	defer printImportNotes(env.Err, "skipped:", im.Left)
+	if len(im.Left) > 0 {
+		env.ExitPartial(cmdenv.ExitSome)
+	}
 	printImportNotes(env.Err, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return errNothingToImport(c)

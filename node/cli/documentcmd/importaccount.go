@@ -58,7 +58,11 @@ func importAccount(env *cmdenv.Env, c *cli.Context, im *folder.Import) error {
 			return err
 		}
 	}
+
 	printSummary(env.Err, account.Summary())
+	if len(im.Left) > 0 {
+		env.ExitPartial(cmdenv.ExitSome)
+	}
 	return nil
 }
 

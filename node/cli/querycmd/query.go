@@ -1,6 +1,7 @@
 package querycmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -16,6 +17,9 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/spec/inventoryspec"
 )
+
+// maxRows is the most rows that the voters return for one query.
+const maxRows = 100_000
 
 // QueryCommand returns "fleet query".
 func QueryCommand(env *cmdenv.Env) *cli.Command {
@@ -33,11 +37,14 @@ Examples:
   fleet query "SELECT node, name FROM service WHERE status = 'failed'"
   fleet query "SELECT node FROM kernel WHERE running AND labels->>'role' = 'web'" -o name
   fleet query --schema application
-  fleet query - < question.sql` + cmdenv.RequestExits,
+  fleet query - < question.sql
+
+Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
+5 the result was truncated, 64 usage error`,
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Schema.Define("list the tables, or the columns of the given table"),
 			cmdenv.AtFlag(env),
-			opt.Limit.Define("print at most `N` rows (default 10000)"),
+			opt.Limit.Define("print at most `N` rows (default and maximum 100000)"),
 		}, cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.AnyArgs, cmdenv.WithFormatCheck(runQuery))
 }
@@ -71,11 +78,13 @@ func askAndPrint(env *cmdenv.Env, c *cli.Context, sql string, notes ...string) e
 	}
 	defer api.Close()
 
-	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: cmdenv.Opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
+	req := fleet.QueryInventoryRequest{Query: sql, At: cmdenv.Opt.At.Get(c), MaxRows: cmp.Or(opt.Limit.Get(c), maxRows)}
+	a, err := query.Ask(c.Context, api, req)
 	if err != nil {
 		return err
 	}
 	env.Notes(notes)
+	env.NoteHidden(c, api)
 	return printRows(env, c, a)
 }
 
@@ -110,7 +119,11 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 	}
 
 	if a.More {
-		env.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
+		env.WarningLines([]fleet.Warning{{
+			Message: "result truncated to " + display.Count(len(a.Rows), "row"),
+			Remedy:  "select fewer rows or columns; in SQL, LIMIT and OFFSET read a large result in parts",
+		}})
+		env.ExitPartial(cmdenv.ExitPart)
 	}
 	if a.NoData {
 		env.Notes([]string{"no data for " + cmdenv.Opt.At.Get(c)})

@@ -145,7 +145,7 @@ func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		if associations.Rolling(v) || v.Problem == "" { // otherwise Follow reports v.Problem instead
 			env.Notes([]string{"a rollout is already running or waiting to start"})
 		}
-		return staterollout.Follow(env, c, api, put, noRolloutID)
+		return staterollout.FollowRun(env, c, api, put, noRolloutID)
 	}
 
 	n := v.Hosts
@@ -153,5 +153,10 @@ func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err := env.ConfirmMany(c, totalHosts); err != nil {
 		return err
 	}
-	return staterollout.Start(env, c, api, put)
+
+	id, err := associations.Start(c.Context, api, v.Name)
+	if err != nil {
+		return err
+	}
+	return staterollout.FollowRun(env, c, api, put, id)
 }

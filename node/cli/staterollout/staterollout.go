@@ -80,6 +80,26 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions
 	return report(env, c, api, put, v)
 }
 
+// FollowRun is Follow for a caller who wants hosts to run the version now. It fails if the rollout
+// passes without running anything, as it does when no host matches.
+func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
+	if remoterun.Opt.Detach.Get(c) {
+		return Follow(env, c, api, put, started)
+	}
+
+	v, err := awaitEnd(env, c, api, put, started)
+	if err != nil {
+		return err
+	}
+	if err := report(env, c, api, put, v); err != nil {
+		return err
+	}
+	if len(v.Rollout.Steps) == 0 {
+		return fleet.Errorf(fleet.NotFound, "%s did not run on any host", v.Name).WithHint("see its hosts and schedule with: fleet state show %s", v.Name)
+	}
+	return nil
+}
+
 // awaitEnd reports the progress of a version's rollout, and returns the association's state after it.
 func awaitEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) (*fleet.AssociationView, error) {
 	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, progressOf(env, put.Version))

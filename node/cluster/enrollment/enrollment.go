@@ -34,6 +34,8 @@ type hello struct {
 	CallBack uint16 `msgpack:"b,omitempty"`
 	// Rejoin replaces Request for a host that is already enrolled.
 	Rejoin []byte `msgpack:"j,omitempty"`
+	// Activation asks, with Rejoin, which labels of this activation the host lacks.
+	Activation fleet.ActivationID `msgpack:"a,omitempty"`
 	// Record is a voter's node record, which announces its current address. See Visit.
 	Record []byte `msgpack:"n,omitempty"`
 	// Locate is a rejoin request that only asks a voter to call the host. See Search.
@@ -73,6 +75,8 @@ type answer struct {
 	Twins       []string `msgpack:"tw,omitempty"` // IDs of other hosts with this name, at most maxTwins
 	Replaces    string   `msgpack:"rp,omitempty"` // ID of the host that the joining host replaced
 	Origin      int64    `msgpack:"or,omitempty"` // commands from before this log timestamp cannot be new to the joining host
+
+	MissingLabels map[string]string `msgpack:"ml,omitempty"` // the answer to hello.Activation
 }
 
 type wirePeer struct {

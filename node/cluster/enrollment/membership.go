@@ -131,3 +131,17 @@ func (r *Rejoiner) Unknown(ctx context.Context, addresses []string) bool {
 	_, _, err := r.Ask(ctx, addresses)
 	return fleet.KindOf(err) == fleet.NotFound
 }
+
+// MissingLabels returns the labels that a token would give a new host, and that this one lacks.
+func (r *Rejoiner) MissingLabels(ctx context.Context, token identity.JoinToken) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
+	defer cancel()
+
+	asking := *r
+	asking.activation = token.Activation
+	_, renewal, err := asking.Ask(ctx, token.Addresses)
+	if err != nil {
+		return nil, err
+	}
+	return renewal.missingLabels, nil
+}

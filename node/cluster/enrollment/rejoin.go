@@ -28,6 +28,8 @@ type Rejoiner struct {
 	Key  identity.PrivateKey // agent key
 	Now  func() time.Time
 	Dial transport.DialFunc // nil uses the default dialer
+
+	activation fleet.ActivationID // see MissingLabels
 }
 
 // Renewal holds the new certificates for a host that is still a member.
@@ -39,6 +41,8 @@ type Renewal struct {
 
 	NodeName    string
 	ClockOffset time.Duration // the fleet's clock minus this host's
+
+	missingLabels map[string]string
 }
 
 // Ask tries the addresses until a quorum member gives a final response, and returns that
@@ -58,7 +62,7 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 		now:   r.Now,
 		root:  fleet.Sum(root[:]),
 		key:   r.Key,
-		hello: func(identity.Peer) (hello, error) { return hello{Rejoin: request}, nil },
+		hello: func(identity.Peer) (hello, error) { return hello{Rejoin: request, Activation: r.activation}, nil },
 	}
 	reply, err := j.ask(ctx, addresses)
 	if err != nil {
@@ -86,6 +90,8 @@ func (r *Rejoiner) Ask(ctx context.Context, addresses []string) (identity.Peer, 
 		IssuedBy:    checked.peer.Issuer,
 		NodeName:    a.NodeName,
 		ClockOffset: reply.offset,
+
+		missingLabels: a.MissingLabels,
 	}, nil
 }
 

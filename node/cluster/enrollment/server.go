@@ -58,6 +58,9 @@ type ServerConfig struct {
 	// Twins, if set, returns the other hosts with the same name as node.
 	Twins func(node *fleet.Node) []fleet.NodeID
 
+	// Activation, if set, returns an activation, or nil if it does not exist.
+	Activation func(fleet.ActivationID) *fleet.Activation
+
 	// Issuing returns this host's issuing key. It fails with Unavailable while the host is not a voter.
 	Issuing func() (*Issuing, error)
 

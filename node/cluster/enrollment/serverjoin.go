@@ -6,6 +6,7 @@ package enrollment
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"fleet/node/fleet"
@@ -128,8 +129,28 @@ func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
 	if err := s.certify(a, h, node); err != nil {
 		return err
 	}
+	a.MissingLabels = s.missingLabels(node, h.Activation)
 	s.cfg.Logger.Info("node rejoined", "enrolled", node.ID, "addr", node.Address)
 	return nil
+}
+
+// missingLabels returns the labels of an activation that an enrolled host does not have. The
+// activation that enrolled it has none missing: an operator has changed any that differ.
+func (s *Server) missingLabels(node *fleet.Node, id fleet.ActivationID) map[string]string {
+	if id == "" || id == node.Activation || s.cfg.Activation == nil {
+		return nil
+	}
+	activation := s.cfg.Activation(id)
+	if activation == nil {
+		return nil
+	}
+
+	missing := maps.Clone(activation.Labels)
+	maps.DeleteFunc(missing, func(key, value string) bool {
+		current, has := node.Labels[key]
+		return has && current == value
+	})
+	return missing
 }
 
 // certify adds the host's certificate, node record and fleet data to a response.
