@@ -132,7 +132,7 @@ func TestHostSyntaxIsConsistent(t *testing.T) {
 	w.check(t, 0, `^NAME[^\n]*\nnode04[^\n]*\n$`, ``, "node", "ls", "node[02-04]", "--label", "role!=web")
 	w.check(t, 1, `^$`, `host "node05" not found`, "node", "ls", "node[04-05]")
 	w.check(t, 0, `^node\[01,04\] \(2\)\n`, ``, "run", "-l", "role!=web", "--", "echo x")
-	w.check(t, 0, `^node\[01,04\] \(2\)\n`, ``, "run", "node*", "-l", "role!=db,web", "--", "echo x")
+	w.check(t, 0, `^node\[01,04\] \(2\)\n`, ``, "run", "node*", "-l", "role?!=db,web", "--", "echo x")
 	w.check(t, 64, `^$`, `saved targets do not support --label KEY!=VALUE`, "target", "put", "x", "-l", "role!=web")
 	w.check(t, 0, ``, ``, "run", "--all", "--", "true")
 	w.check(t, 0, `(?s)node02.*node03`, ``, "command", "show", "last", "--node", "node[02-03]")

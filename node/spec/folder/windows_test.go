@@ -106,6 +106,7 @@ func randomWindow(r *rand.Rand) (stored, stated fleet.Window) {
 		b = fleet.WindowTarget{Name: pick("", "web"), All: r.IntN(2) == 0, Labels: []fleet.LabelFilter{{Key: pick("Key", "env")}}}
 		if r.IntN(2) == 0 {
 			b.Without, b.InstanceIds = []fleet.LabelFilter{{Key: "k", Values: []string{text(), pick("", "b")}[:1+r.IntN(2)]}}, []fleet.NodeID{"mi-1"}
+			b.MustMatch = b.Without
 			return b, b
 		}
 		b.Nodes, b.Exclude = []string{pick("web[1-3]", "@db", "12", "*")}, []string{"web2"}
