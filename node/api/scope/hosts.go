@@ -60,6 +60,22 @@ func (s *Scope) VoterName(n *fleet.Node) string {
 	return string(n.ID)
 }
 
+// ExcludedVoters returns the hosts that are hidden only because they are voters. They have the
+// labels of one of the caller's roles, so the caller would take them for their own.
+func (s *Scope) ExcludedVoters() (voters []*fleet.Node) {
+	if s.SeesAllHosts() {
+		return nil
+	}
+
+	permitted := s.May.Hosts(policy.Request{Operation: policy.ReadHosts})
+	for _, id := range s.trust.VoterIDs() {
+		if n := s.Row(id); !s.readable(n) && permitted(policy.Host{Labels: n.Labels}) {
+			voters = append(voters, n)
+		}
+	}
+	return voters
+}
+
 // filterVisibleNodes removes the hidden hosts from nodes.
 func (s *Scope) filterVisibleNodes(nodes []*fleet.Node) []*fleet.Node {
 	if s.SeesAllHosts() {

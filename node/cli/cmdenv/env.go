@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -138,32 +137,6 @@ func (r *Results) Write(b []byte) (int, error) {
 
 // Columns implements display.Terminal.
 func (r *Results) Columns() int { return r.Width }
-
-// ProtectSecretOutput is for a command that prints a secret. Under the usual umask, "> FILE" creates a
-// file that all users can read. A script may rely on that, so it gets only a warning.
-func (e *Env) ProtectSecretOutput() {
-	out := e.Out
-	if results, ok := out.(*Results); ok {
-		out = results.W
-	}
-	file, ok := out.(*os.File)
-	if !ok || runtime.GOOS == "windows" { // where the mode does not show who can read a file
-		return
-	}
-	info, err := file.Stat()
-	if err != nil || !info.Mode().IsRegular() || info.Mode().Perm()&0o044 == 0 {
-		return
-	}
-
-	if e.InTTY && file.Chmod(info.Mode().Perm()&0o700) == nil {
-		e.Notes([]string{"the file contains a secret, so it is now readable only by its owner"})
-		return
-	}
-	e.WarningLines([]fleet.Warning{{
-		Message: "the output contains a secret, and its file is readable by other users",
-		Remedy:  "restrict it with: chmod go= FILE",
-	}})
-}
 
 // Outcome combines the command's error with any write error, which may have caused it.
 func (r *Results) Outcome(err error) error {

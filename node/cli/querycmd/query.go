@@ -118,7 +118,9 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 		return err
 	}
 
-	if a.More {
+	if a.More && len(a.Rows) == opt.Limit.Get(c) {
+		env.Notes([]string{"more rows match; raise --limit to see them"})
+	} else if a.More {
 		env.WarningLines([]fleet.Warning{{
 			Message: "result truncated to " + display.Count(len(a.Rows), "row"),
 			Remedy:  "select fewer rows or columns; in SQL, LIMIT and OFFSET read a large result in parts",

@@ -51,11 +51,12 @@ func NewDirectory(ctx context.Context, api *client.Client) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newDirectory(ctx, api, access, policy.ReadHosts)
+	const withVoters = false
+	return newDirectory(ctx, api, access, policy.ReadHosts, withVoters)
 }
 
-func newDirectory(ctx context.Context, api *client.Client, access *Access, operation string) (*Directory, error) {
-	all, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
+func newDirectory(ctx context.Context, api *client.Client, access *Access, operation string, withVoters bool) (*Directory, error) {
+	all, err := describeCandidates(ctx, api, nil, withVoters)
 	if err != nil {
 		return nil, err
 	}

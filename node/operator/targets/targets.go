@@ -128,15 +128,17 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 		return err
 	}
 
+	withVoters := sel.For.Operation == policy.SendCommand && !s.anyHost
+
 	// The voters can evaluate required labels themselves.
 	onlyLabels := len(sel.Sets) == 0 && len(sel.Exclude) == 0 && len(sel.Without) == 0
 	if targetIsLabels || onlyLabels {
-		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
+		s.Nodes, err = describeCandidates(ctx, api, s.labels, withVoters)
 		return err
 	}
 
 	// A request cannot express node sets or exclusions, so evaluate them here, and list the result by ID.
-	d, err := newDirectory(ctx, api, s.access, sel.For.Operation)
+	d, err := newDirectory(ctx, api, s.access, sel.For.Operation, withVoters)
 	if err != nil {
 		return err
 	}

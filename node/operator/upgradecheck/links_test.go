@@ -11,7 +11,7 @@ import (
 )
 
 func TestRoleThatCouldWriteThroughALink(t *testing.T) {
-	_, digest, _ := document.Builtin("Fleet-File")
+	content, _, _ := document.Builtin("Fleet-File")
 
 	withFleetToUpgrade(t, func(f *sim.Fleet, admin *client.Client) {
 		for name, parameters := range map[string]map[string][]string{
@@ -20,7 +20,7 @@ func TestRoleThatCouldWriteThroughALink(t *testing.T) {
 			"no-target":  {"Path": {"/etc/motd"}, "Content": {}},
 			"any-path":   {"Path": {}, "Content": {}, "State": {}, "Target": {}},
 		} {
-			file := fleet.DocumentRule{Name: "Fleet-File", SHA256: []string{digest.String()}, Parameters: parameters}
+			file := fleet.DocumentRule{Name: "Fleet-File", SHA256: []string{fleet.Sum(content).String()}, Parameters: parameters}
 			f.PutRole(admin, name, fleet.AccessRule{Operations: []string{"SendCommand"}, Documents: []fleet.DocumentRule{file}})
 		}
 
