@@ -59,7 +59,7 @@ func TestPrune(t *testing.T) {
 	w.succeeds(t, "param", "put", "/ntp=1", "/app/old=1", "/apple=1")
 	w.succeeds(t, "apply", prod)
 
-	wants(cmdenv.ExitUsage, "not a parameter path", "apply", prod, "--prune", "--prune-path", "")
+	wants(cmdenv.ExitUsage, "--prune-path is empty", "apply", prod, "--prune", "--prune-path", "")
 	wants(cmdenv.ExitUsage, "--confirm requires a terminal", "apply", prod, "--prune", "--confirm")
 	answer("n")
 	wants(cmdenv.ExitFailed, "- parameter  /app/old\n- parameter  /apple\nDelete 2 definitions", "apply", prod, "--prune", "--confirm")

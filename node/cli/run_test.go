@@ -30,7 +30,7 @@ func TestRunPassesInputIntact(t *testing.T) {
 	}
 
 	// Arguments.
-	answer(`\[/a/my dir\]\[\]\[x\]`, "run", "--all", "--", "printf", "[%s]", "/a/my dir", "", "x")
+	answer(`\[/a/my dir\]\[\]\[x\]`, "run", "--all", "--args", "exact", "--", "printf", "[%s]", "/a/my dir", "", "x")
 	answer(`a\n  b`, "run", "--all", "--args", "join", "--", "echo", "a", "&&", "echo", "b")
 	answer(fmt.Sprint("/ ", os.Geteuid()), "run", "--all", "--", "echo / $(id -u)")
 

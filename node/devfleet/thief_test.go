@@ -299,6 +299,9 @@ func (s *scene) image(t *testing.T) string {
 	var nodes fleet.DescribeNodesResult
 	s.call(t, "DescribeNodes", fleet.DescribeNodesRequest{Brief: true}, &nodes)
 	all.Nodes = nodes.Nodes
+	for i := range all.Nodes {
+		all.Nodes[i].ReportedOffline = 0 // time alone sets it, for the hosts that never started
+	}
 	var activations ssm.DescribeActivationsResult
 	s.call(t, "DescribeActivations", ssm.DescribeActivationsRequest{MaxResults: 50}, &activations)
 	all.Activations = activations.ActivationList

@@ -27,9 +27,8 @@ type DescribeNodesResult struct {
 	Nodes     []NodeView `json:"Nodes"`
 	NextToken string     `json:"NextToken,omitempty"`
 
-	// ExcludedVoters are the matching hosts that the caller's roles would cover if they were not voters.
-	// They are on the last page, and have only an ID, a name and labels.
-	ExcludedVoters []NodeView `json:"ExcludedVoters,omitempty"`
+	// ExcludedVoters have the request's labels, and the caller's roles would cover them if they were not voters.
+	ExcludedVoters []NodeID `json:"ExcludedVoters,omitempty"`
 }
 
 // LabelFilter matches nodes whose label Key has one of Values, or any value if Values is empty.

@@ -128,11 +128,9 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		result.Nodes = append(result.Nodes, v)
 	}
 
-	if listsAll := len(req.Nodes) == 0 && !req.Removed; listsAll && next == "" {
-		for _, n := range c.Scope.ExcludedVoters() {
-			if fleet.HasLabels(n.Labels, req.Labels) {
-				result.ExcludedVoters = append(result.ExcludedVoters, fleet.NodeView{InstanceId: n.ID, Name: n.Name, Labels: n.Labels})
-			}
+	for _, n := range c.Scope.ExcludedVoters() {
+		if len(req.Labels) > 0 && fleet.HasLabels(n.Labels, req.Labels) {
+			result.ExcludedVoters = append(result.ExcludedVoters, n.ID)
 		}
 	}
 	return result, nil

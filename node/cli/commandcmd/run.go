@@ -70,7 +70,7 @@ Examples:
   fleet run 'web[01-20]!web07' -- systemctl is-active nginx
   fleet run --label env=prod --label role=web,api --diff -- cat /etc/resolv.conf
   fleet run --node web1,web2 --timeout 10m -- 'apt-get update && apt-get -y upgrade'
-  fleet run web1 grep -n 'worker processes' /etc/app.conf
+  fleet run web1 grep 'worker processes' /etc/app.conf
   fleet run --label role=web --concurrency 10% --max-errors 2 -- apt-get -y upgrade
   fleet run --all --exclude db1 --env "WHO=$USER" --script ./check.sh -- --verbose
   fleet run 'web*' --stdin -- tee /etc/motd < motd

@@ -213,6 +213,12 @@ func OnSkip(ctx context.Context, f func()) context.Context {
 	return context.WithValue(ctx, onSkipKey{}, f)
 }
 
+func reportSkip(ctx context.Context) {
+	if onSkip, ok := ctx.Value(onSkipKey{}).(func()); ok {
+		onSkip()
+	}
+}
+
 // Restrict removes the hosts on which the caller's roles do not allow a request, and adds
 // a note about them. It returns a denial if one of them was named, or if none is left.
 func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
@@ -256,8 +262,8 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 	s.Nodes = kept
 	s.Notes = append(s.Notes, fmt.Sprintf("skipping %s on which your roles do not allow this: %.200s",
 		operator.Count(len(skipped), "host"), nodeset.Fold(Names(skipped))))
-	if onSkip, ok := ctx.Value(onSkipKey{}).(func()); ok && !s.anyHost {
-		onSkip()
+	if !s.anyHost {
+		reportSkip(ctx)
 	}
 
 	// The voters also skip disallowed hosts when they evaluate labels, but reject the whole

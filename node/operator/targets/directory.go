@@ -51,12 +51,11 @@ func NewDirectory(ctx context.Context, api *client.Client) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	const withVoters = false
-	return newDirectory(ctx, api, access, policy.ReadHosts, withVoters)
+	return newDirectory(ctx, api, access, policy.ReadHosts)
 }
 
-func newDirectory(ctx context.Context, api *client.Client, access *Access, operation string, withVoters bool) (*Directory, error) {
-	all, err := describeCandidates(ctx, api, nil, withVoters)
+func newDirectory(ctx context.Context, api *client.Client, access *Access, operation string) (*Directory, error) {
+	all, err := Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true})
 	if err != nil {
 		return nil, err
 	}

@@ -23,18 +23,6 @@ func Describe(ctx context.Context, api *client.Client, req fleet.DescribeNodesRe
 		func(p *fleet.DescribeNodesResult) ([]fleet.NodeView, string) { return p.Nodes, p.NextToken })
 }
 
-// describeCandidates returns the hosts with the labels, among which a selector chooses. withVoters adds
-// the voters that the caller's roles exclude, so that Restrict reports them instead of omitting them silently.
-func describeCandidates(ctx context.Context, api *client.Client, labels []fleet.LabelFilter, withVoters bool) ([]fleet.NodeView, error) {
-	req := fleet.DescribeNodesRequest{Labels: labels, Brief: true}
-	return operator.List(ctx, api, ops.DescribeNodes, &req, &req.NextToken, func(p *fleet.DescribeNodesResult) ([]fleet.NodeView, string) {
-		if withVoters {
-			return append(p.Nodes, p.ExcludedVoters...), p.NextToken
-		}
-		return p.Nodes, p.NextToken
-	})
-}
-
 // CheckReadable returns an error if the hosts cannot be listed now. It predicts a denial
 // instead of causing one.
 func CheckReadable(ctx context.Context, api *client.Client) error {

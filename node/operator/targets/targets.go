@@ -98,6 +98,13 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 		return nil, err
 	}
 
+	var hidden []string
+	if access != nil {
+		if hidden, err = hiddenVoters(ctx, api, &sel); err != nil {
+			return nil, err
+		}
+	}
+
 	s := &Selection{all: sel.All, labels: slices.Clone(sel.Labels), access: access}
 	s.anyHost = len(sel.Labels) == 0 && isEveryHost(sel.Sets)
 	if err := s.find(ctx, api, sel); err != nil {
@@ -110,6 +117,7 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 	if err := s.Restrict(ctx, api, sel.For); err != nil {
 		return s, err
 	}
+	s.noteHiddenVoters(ctx, hidden)
 	if !s.named {
 		return s, nil // only a list of IDs has a size limit
 	}
@@ -128,17 +136,15 @@ func (s *Selection) find(ctx context.Context, api *client.Client, sel Selector) 
 		return err
 	}
 
-	withVoters := sel.For.Operation == policy.SendCommand && !s.anyHost
-
 	// The voters can evaluate required labels themselves.
 	onlyLabels := len(sel.Sets) == 0 && len(sel.Exclude) == 0 && len(sel.Without) == 0
 	if targetIsLabels || onlyLabels {
-		s.Nodes, err = describeCandidates(ctx, api, s.labels, withVoters)
+		s.Nodes, err = Describe(ctx, api, fleet.DescribeNodesRequest{Labels: s.labels, Brief: true})
 		return err
 	}
 
 	// A request cannot express node sets or exclusions, so evaluate them here, and list the result by ID.
-	d, err := newDirectory(ctx, api, s.access, sel.For.Operation, withVoters)
+	d, err := newDirectory(ctx, api, s.access, sel.For.Operation)
 	if err != nil {
 		return err
 	}
