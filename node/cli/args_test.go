@@ -81,6 +81,31 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
+// The second line of the advice unquotes only what looks like shell syntax, so pasting it does no harm.
+func TestAdviceForTheShell(t *testing.T) {
+	for typed, want := range map[string]string{
+		`grep -E 'disk|net' '/log/*.log'`:    `grep -E 'disk|net' /log/*.log`,
+		`awk '{print $2}' f '|' sort`:        `awk '{print $2}' f | sort`,
+		`ls 'my dir' '| wc -l'`:              `ls 'my dir' | wc -l`,
+		`'ls -l' '$HOME'`:                    `ls -l $HOME`,
+		`find '/home/*' -exec ls {} ';'`:     `find /home/* -exec ls {} ';'`,
+		`grep '=>' config.php`:               ``,
+		`awk '$2 > 0' f`:                     ``,
+		`sed 's/^port = .*/port = 81/' file`: ``,
+	} {
+		w := newWorld(t)
+		w.check(t, cmdenv.ExitUsage, `^$`, `--args exact`, typedWords("run web1 -- "+typed)...)
+
+		_, got, _ := strings.Cut(w.stderr.String(), " fleet run web1 -- ")
+		if want != "" {
+			want = run.Quote(want) + "\n"
+		}
+		if got != want {
+			t.Errorf("%s: the advice is %q, want %q", typed, got, want)
+		}
+	}
+}
+
 func TestRefusalDoesNotRepeatVariables(t *testing.T) {
 	w := newWorld(t)
 	w.check(t, cmdenv.ExitUsage, `^$`, `add --args exact .* or --args join`, "run", "web1", "--env", "PASSWORD=hunter2", "--", "ls", "*")

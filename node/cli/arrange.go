@@ -35,7 +35,7 @@ func (l *line) args() []string {
 }
 
 // arrange finds the command and moves all its flags before its arguments. Everything after a
-// double dash is an argument. For run, once flags have selected the hosts, so is everything
+// double dash is an argument. For run and exec, so is everything
 // from the first word of the remote command, because later flags belong to that command.
 // Unknown commands and flags are reported here, with suggestions.
 //
@@ -113,6 +113,10 @@ func (l *line) addArgs(tree []*cli.Command, args []string) ([]*cli.Command, erro
 				l.rest = append(l.rest, args[i:]...)
 				return below, nil
 			}
+
+		case l.command() == "exec" && len(l.rest) == 1: // the program starts here
+			l.rest = append(l.rest, args[i:]...)
+			return below, l.checkProgramFlags(args[i:])
 
 		case l.path[0].Name == "aws":
 			return nil, cmdenv.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
@@ -258,9 +262,9 @@ func unknownFlag(l *line, arg, name string) error {
 			known = append(known, f.Names()[0])
 		}
 
-		if c.Name == "exec" && len(l.rest) > 1 { // fleet exec web1 ls -l
-			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...",
-				cmdenv.ShellWord(l.rest[0]), cmdenv.ShellWord(l.rest[1]), typed)
+		if c.Name == "exec" && len(l.rest) > 1 { // fleet param exec /app ls -l
+			return err.WithHint("put -- before the program: %s %s -- %s %s ...",
+				l.name(), cmdenv.ShellWord(l.rest[0]), cmdenv.ShellWord(l.rest[1]), typed)
 		}
 		isNumber := strings.Trim(name, "0123456789.") == ""
 		if isNumber && c.Name != "run" { // fleet param put /app/offset -5

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
@@ -114,7 +115,11 @@ func TestSmallCommandsOnAFullDisk(t *testing.T) {
 	w.check(t, 0, `tmpfs +20M`, ``, "run", "node02", "--", "df -h "+small)
 
 	fillUp()
-	w.check(t, 0, `^1\n(\d+\n)+20000\n$`, ``, "run", "node02", "--", "seq 20000")
+	w.check(t, 0, `^1\n(\d+\n)+15000\n$`, ``, "run", "node02", "--", "seq 15000")
+
+	// Long output is truncated, instead of taking the space that the result needs.
+	fillUp()
+	w.check(t, cmdenv.ExitPart, `^1\n2\n`, `first 96\.0 KiB stored`, "run", "node02", "--", "seq 200000; seq 200000 >&2")
 
 	fillUp()
 	source, collected := filepath.Join(t.TempDir(), "app.log"), t.TempDir()
@@ -125,7 +130,7 @@ func TestSmallCommandsOnAFullDisk(t *testing.T) {
 	}
 
 	// Commands use up the reserve, except for the portion with which a session can clean up.
-	for range 4 {
+	for range 3 {
 		fillUp()
 		w.succeeds(t, "run", "node02", "--", "true")
 	}

@@ -66,7 +66,7 @@ func TestNotify(t *testing.T) {
 	<-received
 
 	w.check(t, 1, `^$`, `(?s)cannot notify hok.*did you mean hook`, "run", "--all", "--notify", "hok", "--", "true")
-	w.check(t, cmdenv.ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
+	w.check(t, cmdenv.ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", ",", "--", "true")
 	w.check(t, cmdenv.ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
 	w.succeeds(t, "run", "--all", "--", "true") // this command must not trigger a notification
 	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")

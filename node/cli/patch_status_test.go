@@ -74,5 +74,5 @@ func TestPatchStatus(t *testing.T) {
 	run(cmdenv.ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
 	run(cmdenv.ExitDone, "", "node", "label", "node01", "PatchGroup=g")
 	run(cmdenv.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01", "--by", "patch")
-	run(cmdenv.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
+	run(cmdenv.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", ",")
 }

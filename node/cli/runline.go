@@ -83,6 +83,20 @@ func (l *line) consumeRunArgument(args []string) (consumed bool, err error) {
 	return false, nil
 }
 
+// checkProgramFlags checks the words of a program that "fleet exec" gets without "--". They all belong
+// to the program, but one such as --user could be meant for fleet, and would change the account.
+func (l *line) checkProgramFlags(words []string) error {
+	for _, word := range words {
+		typed, _, _ := strings.Cut(word, "=")
+		name, isLong := strings.CutPrefix(typed, "--")
+		if isLong && (name == "" || cmdenv.FlagOf(l.leaf(), name) != nil) {
+			return cmdenv.Usagef("%s can be meant for fleet exec or for %s", typed, words[0]).
+				WithHint("put fleet's flags first, and -- before the program: fleet exec %s -- %s ...", cmdenv.ShellWord(l.rest[0]), cmdenv.ShellWord(words[0]))
+		}
+	}
+	return nil
+}
+
 // userAndHosts matches USER@SET. In a node set, @ can only start an operand.
 var userAndHosts = cmdenv.OnFirstUse(`^[a-zA-Z_][\w.-]*@[^@]+$`)
 

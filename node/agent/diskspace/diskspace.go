@@ -113,4 +113,10 @@ const blobPart = "outputs"
 // minBlobRoom is the share on a full disk, for the output of the commands that still run then.
 const minBlobRoom = portion / 2
 
-func (b blobBudget) Room(used int64) int64 { return max(minBlobRoom, b.Budget.Room(blobPart, used)) }
+func (b blobBudget) Room(used int64) int64 {
+	room := b.Budget.Room(blobPart, used)
+	if room < minBlobRoom && b.Check() != nil {
+		return minBlobRoom
+	}
+	return room
+}

@@ -19,7 +19,7 @@ const (
 	portion     = 512 << 10
 
 	// commandSpace is enough for the journal records, the script and the short output of a command.
-	commandSpace = portion / 2
+	commandSpace = portion * 7 / 8
 
 	// A session needs no inodes on its host, but a voter needs some to store the recording.
 	reserveDir    = "reserve.inodes"

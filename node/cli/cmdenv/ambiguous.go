@@ -27,22 +27,27 @@ var (
 // CheckOperators refuses a word that is only a shell operator. As an argument, it can do harm:
 // rm x '&&' touch y would delete y.
 func (e *Env) CheckOperators(words []string, mode string) error {
-	if mode != ArgsAuto || len(words) == 1 {
+	operators := operatorsAmong(words)
+	if mode != ArgsAuto || len(words) == 1 || len(operators) == 0 {
 		return nil
 	}
+	return e.ambiguous(words, "%s can be an argument or a shell operator", run.Quote(words[operators[0]]))
+}
 
+// operatorsAmong returns the indexes of the words that are only a shell operator.
+func operatorsAmong(words []string) (indexes []int) {
 	inFindAction := false
-	for _, word := range words {
+	for i, word := range words {
 		switch {
 		case findAction().MatchString(word):
 			inFindAction = true
 		case inFindAction && (word == ";" || word == "+"):
 			inFindAction = false
 		case shellOperator().MatchString(word):
-			return e.ambiguous(words, "%s can be an argument or a shell operator", run.Quote(word))
+			indexes = append(indexes, i)
 		}
 	}
-	return nil
+	return indexes
 }
 
 // checkShellSyntax refuses a script's word with shell syntax. Nobody would see that
@@ -113,7 +118,7 @@ func (e *Env) isTyped() bool {
 // variableFlag matches --env in all its forms.
 var variableFlag = OnFirstUse(`^(-e|--env)(=|$)`)
 
-// ambiguous returns an error whose hint has the command line for each meaning of words.
+// ambiguous returns an error whose hint has the command line for each likely meaning of words.
 func (e *Env) ambiguous(words []string, format string, args ...any) error {
 	err := Usagef(format, args...)
 	before := slices.Clone(e.Args[:max(0, len(e.Args)-len(words))])
@@ -124,16 +129,31 @@ func (e *Env) ambiguous(words []string, format string, args ...any) error {
 		return err.WithHint("add --args exact to pass each word unchanged, or --args join to let the host's shell read them")
 	}
 
-	script := slices.Clone(words)
+	start := ExactLine(append([]string{"fleet"}, before...))
+	hint := "to pass each word unchanged, run:\n       " + start + " --args exact -- " + ExactLine(words)
+	if script := shellReading(words); script != posixLine(words) {
+		return err.WithHint("%s\n     to let the host's shell read the syntax, run:\n       %s -- %s", hint, start, run.Quote(script))
+	}
+	return err.WithHint("%s\n     to let the host's shell read the syntax, quote the whole command as one word", hint)
+}
+
+// restOfLine matches a word that continues a command line, such as "| sort".
+var restOfLine = OnFirstUse(`^(\|\|?|&&|;) `)
+
+// shellReading returns a script in which only the words that look like shell syntax lose their quotes.
+// The user may paste it, so the | of a pattern such as 'disk|net' must not become a pipe.
+func shellReading(words []string) string {
+	script := make([]string, len(words))
+	operators := operatorsAmong(words)
 	for i, word := range words {
-		if needsQuotes(word) && !mayBeForShell(words, i) {
+		isExpansion := !strings.ContainsAny(word, whitespace+`|&;<>()\'"`) // such as *.log or $HOME
+		isLine := i == 0 || restOfLine().MatchString(word)
+		forShell := slices.Contains(operators, i) || mayBeForShell(words, i) && (isExpansion || isLine)
+
+		script[i] = word
+		if needsQuotes(word) && !forShell {
 			script[i] = run.Quote(word)
 		}
 	}
-	start := ExactLine(append([]string{"fleet"}, before...))
-	return err.WithHint("to pass each word unchanged, run:\n"+
-		"       %s --args exact -- %s\n"+
-		"     to let the host's shell read the syntax, run:\n"+
-		"       %s -- %s",
-		start, ExactLine(words), start, run.Quote(strings.Join(script, " ")))
+	return strings.Join(script, " ")
 }

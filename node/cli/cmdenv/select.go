@@ -250,7 +250,9 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 	if len(s.Nodes) == 0 {
 		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", queried)
 	}
-	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), queried, FoldViews(s.Nodes))})
+	if len(s.Nodes) < answer.Hosts {
+		e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), queried, FoldViews(s.Nodes))})
+	}
 	return e.reportUndecided(c, api, s, answer.Unknown)
 }
 

@@ -132,7 +132,7 @@ func ReportAlterations(env *cmdenv.Env, a *Alterations, id fleet.CommandID) (cor
 
 	host := display.EscapeCell(a.host)
 	fmt.Fprintf(env.Err, "%s the output of %s is not plain text, and was altered for display\n", env.Paint(env.ErrTTY, cmdenv.Red, "error:"), host)
-	env.Tellf("  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
+	env.Tellf("  for the exact bytes of one host, add --raw, or run: fleet command output %s %s --raw > FILE\n", id, host)
 	env.Tellf("  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
 	return true
 }

@@ -99,7 +99,7 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 	}
 
 	if cmdenv.Opt.DryRun.Get(c) {
-		return dryRun(env, c, command)
+		return dryRun(env, c, api, command)
 	}
 	if err := confirm(env, c, command); err != nil {
 		return err
@@ -264,18 +264,24 @@ func CountIfAny(n int, text string) string {
 }
 
 // dryRun lists the hosts that would run a command.
-func dryRun(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
+func dryRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
+	offline := command.WouldSkip(c.Context, api)
 	nodes := command.Nodes
 	table := func(w io.Writer) {
 		slices.SortFunc(nodes, targets.ByName)
 		display.WriteHosts(w, nodes)
 
-		text := display.Count(len(nodes), "host") + " would run it"
+		text := display.Count(len(nodes)-len(offline), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if limits := RateControlText(concurrency, maxErrors, len(nodes)); limits != "" {
 			text += ": " + limits
 		}
 		fmt.Fprintln(env.Err, text)
+
+		isOnline := func(n fleet.NodeView) bool { return offline[n.InstanceId] == 0 }
+		if skipped := slices.DeleteFunc(slices.Clone(nodes), isOnline); len(skipped) > 0 {
+			env.Say("offline, and would be skipped: " + cmdenv.FoldViews(skipped))
+		}
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
 }

@@ -83,6 +83,9 @@ func (r *Runner) finish(ctx context.Context, e *journal.Entry, o Outcome, d *Det
 			return
 		}
 		r.cfg.Logger.Warn("failed to write result to journal", "command", e.Command, "err", err)
+		if r.cfg.Reserve != nil {
+			r.cfg.Reserve.FreeForCommand()
+		}
 		if !sleep.For(ctx, retryDelay) {
 			return
 		}

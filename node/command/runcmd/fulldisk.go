@@ -12,6 +12,10 @@ import (
 // maxSmallCommand limits the document and parameters of a command that may use the reserve.
 const maxSmallCommand = 64 << 10
 
+// smallStreamCap replaces Config.StreamCap on a full disk. A keeper and the store both save each stream,
+// and more than that would leave no room for the result.
+const smallStreamCap = 96 << 10
+
 // smallActions are the actions for which fleet itself writes little.
 var smallActions = []string{ActionShell, ActionPowerShell, ActionScript, document.ActionCollect, document.ActionDefaults}
 
@@ -42,6 +46,14 @@ func (r *Runner) checkSpace(j *job, d Delivery) error {
 		return nil
 	}
 	return full
+}
+
+// streamCap returns how many bytes to store of each output stream of a step that starts now.
+func (r *Runner) streamCap() int64 {
+	if r.cfg.Space != nil && r.cfg.Space() != nil {
+		return min(r.cfg.StreamCap, smallStreamCap)
+	}
+	return r.cfg.StreamCap
 }
 
 func isSmall(j *job, d Delivery) bool {

@@ -31,7 +31,7 @@ func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool,
 			spec.Kept = ""
 		} else {
 			spec.Kept = keepers.next(&spec)
-			spec.KeptOutput = r.cfg.StreamCap
+			spec.KeptOutput = r.streamCap()
 			_, err := os.Lstat(spec.Kept)
 			reattached = err == nil
 		}

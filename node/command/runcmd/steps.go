@@ -286,8 +286,9 @@ func (r *Runner) detail(s *document.Step, o Outcome, began time.Time, stdout, st
 // earlier result if it requested a reboot, or nil. inline is how many bytes of output the result may
 // embed; longer output is stored as a blob.
 func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail, inline int) (o Outcome, stdout, stderr StreamDetail) {
-	out := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
-	errs := newCapture(r.cfg.Blobs, r.cfg.StreamCap)
+	limit := r.streamCap()
+	out := newCapture(r.cfg.Blobs, limit)
+	errs := newCapture(r.cfg.Blobs, limit)
 	if beforeReboot != nil {
 		r.replay(out, beforeReboot.Stdout)
 		r.replay(errs, beforeReboot.Stderr)

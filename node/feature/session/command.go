@@ -20,6 +20,7 @@ import (
 	"fleet/node/protocol/sessionwire"
 	"fleet/node/protocol/sshframes"
 	"fleet/node/system/login"
+	"fleet/node/system/process"
 )
 
 // What the server sends when a command exits (RFC 4254, 6.10).
@@ -219,6 +220,10 @@ func (c *channel) closeAfterExit() {
 func (c *channel) awaitOutput() {
 	wasCutOff := c.command.outputs.wait()
 	if wasCutOff && c.terminal == nil {
+		for _, pipe := range c.command.outputs.files {
+			process.DiscardRest(pipe) // so that the background process survives its next write
+		}
+
 		const cut = "output may be incomplete: the command has exited, but a background process still has its output open"
 		c.notify(cut)
 		_ = c.s.recordEvent(cut) // a failure ends the session

@@ -20,6 +20,12 @@ import (
 // Offline returns the hosts that Send has skipped, and how long each had been offline.
 func (c *Command) Offline() map[fleet.NodeID]time.Duration { return c.offline }
 
+// WouldSkip returns the hosts that Send would skip now, and how long each has been offline.
+func (c *Command) WouldSkip(ctx context.Context, api *client.Client) map[fleet.NodeID]time.Duration {
+	c.markOffline(ctx, api)
+	return c.offline
+}
+
 // markOffline names the hosts in the request that have been offline for longer than a reboot takes. If
 // that is not possible, the command waits for them until its delivery deadline, with the same outcome.
 func (c *Command) markOffline(ctx context.Context, api *client.Client) {

@@ -129,7 +129,7 @@ func (p *Process) drain(ctx context.Context, deadline <-chan time.Time) {
 			p.exit.Held = true
 			pump.interrupt()
 			<-pump.done
-			discardRest(pump.r)
+			DiscardRest(pump.r)
 		}
 		p.exit.Output = cmp.Or(p.exit.Output, pump.err)
 	}

@@ -225,8 +225,8 @@ func reader(f *os.File) io.Reader {
 	return f
 }
 
-// discardRest starts a process that outlives this one, and reads a pipe until its writers close it.
-func discardRest(pipe *os.File) {
+// DiscardRest starts a process that outlives this one, and reads a pipe until its writers close it.
+func DiscardRest(pipe *os.File) {
 	cmd := exec.Command("/bin/cat") //nolint:noctx // it must outlive the caller
 	cmd.Stdin = pipe
 	cmd.Dir = "/"

@@ -189,8 +189,8 @@ func (p *Process) killTree(ended <-chan struct{}) (survivors int) {
 
 func exitCode(state *os.ProcessState) (code, signal int) { return state.ExitCode(), 0 }
 
-// discardRest does nothing, because Windows has no SIGPIPE.
-func discardRest(*os.File) {}
+// DiscardRest does nothing, because Windows has no SIGPIPE.
+func DiscardRest(*os.File) {}
 
 // outputPipe is like os.Pipe, but its read end supports deadlines. A read from an anonymous
 // pipe cannot be interrupted, so a grandchild could block it forever. Only SYSTEM,
