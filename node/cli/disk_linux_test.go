@@ -119,7 +119,7 @@ func TestSmallCommandsOnAFullDisk(t *testing.T) {
 
 	// Long output is truncated, instead of taking the space that the result needs.
 	fillUp()
-	w.check(t, cmdenv.ExitPart, `^1\n2\n`, `first 96\.0 KiB stored`, "run", "node02", "--", "seq 200000; seq 200000 >&2")
+	w.check(t, cmdenv.ExitPart, `^1\n2\n`, `first 96 KiB stored`, "run", "node02", "--", "seq 200000; seq 200000 >&2")
 
 	fillUp()
 	source, collected := filepath.Join(t.TempDir(), "app.log"), t.TempDir()

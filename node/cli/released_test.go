@@ -32,7 +32,56 @@ type intendedBreak struct {
 }
 
 // intendedBreaks apply to upgrade.Last. Empty the list when you pin a new release.
-var intendedBreaks []intendedBreak
+var intendedBreaks = []intendedBreak{
+	{"apply-runbooks", 48, "exec fleet import hold.json ec2.json --to imported", 2, partialImport},
+	{"import", 3, "exec fleet import prod.env aws.json --prefix /app --to infra", 2, partialImport},
+	{"import", 18, "exec fleet import shared.json nameless.json prod.env --to clean", 2, partialImport},
+	{"import-secrets", 2, "exec fleet import values.json --to infra", 2, partialImport},
+	{"import-secrets", 8, "exec fleet import - metadata.json --secrets --to infra", 2, partialImport},
+	{"import-secrets", 25, "exec fleet import values.json --secrets", 2, partialImport},
+	{"param-put", 15, "exits 1 fleet param put /pput/url http://b --if-version -1", 64, "a negative version is refused"},
+	{"roles-commands", 37, "exec fleet run 'node*!node02' --dry-run -- true", 2, forbiddenHosts},
+	{"roles-commands", 41, "exec fleet run @some --dry-run -- true", 2, forbiddenHosts},
+	{"roles-commands", 55, "exec fleet node label 'node*' tier=1", 2, forbiddenHosts},
+	{"run", 43, "exec fleet run node[01-02] -- cat", 64, unsentInput},
+	{"run-stored", 22, "exits 1 fleet run node01 --document '' --dry-run", 64, emptyValue},
+	{"runbook-rm", 26, "exits 1 fleet runbook rm --stop rrm-clean ''", 64, emptyValue},
+}
+
+// The reasons of several breaks.
+const (
+	partialImport  = "an import that leaves something out exits with 2"
+	forbiddenHosts = "a command exits with 2 if roles forbid some of its hosts"
+	unsentInput    = "unsent stdin is refused"
+	emptyValue     = "an empty value is refused"
+)
+
+// upgradeSteps are the edits that CHANGELOG.md asks for, by script of upgrade.Last: each text, and then its
+// replacement. With them, a script must work as before. Empty the list when you pin a new release.
+var upgradeSteps = map[string][]string{
+	"audit-details": {"run node02 --credential web --", "run node02 --user root --credential web --"},
+	"cp-delete": {
+		"--exclude '*.", "--exclude-files '*.",
+		"--exclude 'n", "--exclude-hosts 'n",
+		"--exclude @", "--exclude-hosts @",
+		"--exclude ndoe", "--exclude-hosts ndoe",
+	},
+	"roles-commands": {
+		"role!=x", "role?!=x",
+		"deployer.key\nexits 4 fleet run --all", "deployer.key\nexits 4 fleet run --all --user root",
+		"255 fleet exec node02", "255 fleet exec root@node02",
+	},
+	"run":                      {"--detach -- true; done", "--detach -- true </dev/null; done"},
+	"session-recording-labels": {"srlquiet!=yes", "srlquiet?!=yes"},
+}
+
+// retiredScripts are the scripts of upgrade.Last whose whole subject is a default that has changed, with
+// the reason. Empty the list when you pin a new release.
+var retiredScripts = map[string]string{
+	"run-args":             "fleet no longer guesses how to read the words of a command",
+	"run-redirected":       unsentInput,
+	"run-redirected-typed": unsentInput,
+}
 
 // rewordedWaits pairs the prose that scripts of upgrade.Last wait for with its current wording. Unlike
 // an assertion, a wait cannot be dropped. Empty the list when you pin a new release.
@@ -49,7 +98,7 @@ var remoteStderr = map[string][]string{
 
 // TestReleasedScripts runs the CLI scripts of the last release against this tree.
 //
-// Exit codes and effects on files must be unchanged, except for intendedBreaks. What fleet prints is
+// Exit codes and effects on files must be unchanged, except as listed above. What fleet prints is
 // compared only if it is JSON, CSV, YAML, a list of names, a remote command's output or a stored value.
 //
 // Line numbers in failures are those of the released script. Without -processes, the test omits the
@@ -68,10 +117,20 @@ func TestReleasedScripts(t *testing.T) {
 		}
 	}
 
+	for name := range retiredScripts {
+		if !slices.Contains(scripts, filepath.Join(dir, name+".txtar")) {
+			t.Errorf("the release has no script %q to retire", name)
+		}
+	}
+
 	var selected []string
 	for _, file := range scripts {
+		if retiredScripts[scriptName(file)] != "" {
+			continue
+		}
 		archive := readScript(t, file)
-		commands, err := promisedLines(scriptName(file), string(archive.Comment), intendedBreaks)
+		upgraded := strings.NewReplacer(upgradeSteps[scriptName(file)]...).Replace(string(archive.Comment))
+		commands, err := promisedLines(scriptName(file), upgraded, intendedBreaks)
 		testcheck.NoError(t, err)
 		archive.Comment = []byte(strings.ReplaceAll(commands, "$DOCS", filepath.ToSlash(docs)))
 

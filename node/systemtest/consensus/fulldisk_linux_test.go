@@ -44,6 +44,7 @@ func TestVoterWithAFullDisk(t *testing.T) {
 		shell(t, "cp -a "+aside+"/. "+data)
 		f.Start(full)
 		f.AwaitReady(full)
+		testcheck.NoError(t, os.Remove(filepath.Join(data, "reserve"))) // each command would free a part of it
 		filler := filepath.Join(data, "filler")
 		_ = os.WriteFile(filler, make([]byte, 64<<20), 0o600) // fills the disk; the write is expected to fail
 
