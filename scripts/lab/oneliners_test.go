@@ -37,6 +37,7 @@ func TestOneLiners(t *testing.T) {
 
 	ssh := "ssh " + host.Address()
 	fleetRun := "fleet run " + host.Name() + " --workdir /srv/case --"
+	untouched, _ := typeLine(host, "true")
 	compared := 0
 	for line := range strings.SplitSeq(oneLiners, "\n") {
 		if line == "" || line[0] == '#' {
@@ -44,6 +45,7 @@ func TestOneLiners(t *testing.T) {
 		}
 		words, fails := strings.CutPrefix(line, "fails ")
 		words, whole := strings.CutPrefix(words, "whole ")
+		words, refused := strings.CutPrefix(words, "refused ")
 		sshWords := words
 		if whole {
 			sshWords = `"$(printf '%q ' ` + words + `)"`
@@ -51,6 +53,12 @@ func TestOneLiners(t *testing.T) {
 
 		want, sshErrors := typeLine(host, ssh+" "+sshWords)
 		got, fleetErrors := typeLine(host, fleetRun+" "+words)
+		if refused {
+			if !got.failed || got.files != untouched.files || !strings.Contains(fleetErrors, "--args exact") {
+				t.Errorf("%s: got %+v, want a refusal\n%s", line, got, fleetErrors)
+			}
+			got, fleetErrors = typeLine(host, "FLEET_ARGS=join "+fleetRun+" "+words)
+		}
 		if got != want || want.failed != fails {
 			t.Errorf("%s\n== ssh\n%+v\n%s== fleet\n%+v\n%s", line, want, sshErrors, got, fleetErrors)
 		}
@@ -58,9 +66,10 @@ func TestOneLiners(t *testing.T) {
 	}
 	t.Logf("compared %d lines", compared)
 
-	// A host without bash keeps /bin/sh, and reports it.
+	// A host without bash does not let /bin/sh misread the script.
 	host.Sh("rm -f /bin/bash /usr/bin/bash /usr/local/bin/bash").OK()
-	host.Sh(fleetRun + " 'echo {a,b}'").OK().Has(`(?m)^\{a,b\}$`).Has("bash is not installed")
+	host.Sh(fleetRun + " 'false &>/dev/null && rm -r data'").Want(2).Has("bash is not installed")
+	host.Sh("test -d /srv/case/data").OK()
 }
 
 type lineOutcome struct {

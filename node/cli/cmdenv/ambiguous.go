@@ -71,7 +71,8 @@ func mayBeForShell(words []string, i int) bool {
 	if i == 0 {
 		return hasShellSyntax(word) || strings.ContainsAny(word, whitespace) // 'ls -l' /tmp
 	}
-	isCode := codeOption().MatchString(words[i-1]) && isShellCode(word)
+	code, isAttached := strings.CutPrefix(word, "--command=")
+	isCode := (isAttached || codeOption().MatchString(words[i-1])) && isShellCode(code)
 	return hasShellSyntax(word) && !isCode
 }
 
