@@ -176,7 +176,7 @@ func FromHost(all []ssm.Parameter, path string) []fleet.DefinitionView {
 			Version:    uint32(p.Version),
 			Newest:     uint32(p.Version),
 			Content:    p.Value,
-			Attributes: map[string]string{definition.ParameterType: string(p.Type)},
+			Attributes: map[string]string{definition.ParameterType: p.Type},
 			Modified:   fleet.InstantOf(p.LastModifiedDate.Nanos()),
 		})
 	}
