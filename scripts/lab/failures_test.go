@@ -247,7 +247,7 @@ var replaced = []struct {
 	{regexp.MustCompile(`(?m)^(gossip +)\d+ online`), "${1}7 online"},
 	{regexp.MustCompile(`(?m)^(disk +)[\d.]+ \w+ of 1 GiB used, [\d.]+ MiB free`), "${1}1 MiB of 1 GiB used, 300 MiB free"},
 	{regexp.MustCompile(`(?m)^(commands +tracked by ).*`), "${1}cgroup v2 (limits: processes, memory, CPU)"},
-	{regexp.MustCompile(`(  (yes) +)\d+(  +10\.77)`), "${1}20$3"}, // index applied
+	{regexp.MustCompile(`(  (yes) +)\d+(  +up to date)`), "${1}20$3"}, // index applied
 	{regexp.MustCompile(`\b20\d\d-\d\d-\d\d \d\d:\d\d:\d\d UTC`), "2026-01-02 03:04:05 UTC"},
 	{regexp.MustCompile(`\b[0-9a-f]{32}\b`), "0123456789abcdef0123456789abcdef"},
 }
