@@ -30,7 +30,7 @@ func TestMistakenSelections(t *testing.T) {
 	w.check(t, 64, `^$`, `--where is given more than once`, "run", "--all", "--where", "a", "--where", "b", "--", "true")
 	w.check(t, 1, `^$`, `did you mean role=web\?`, "run", "--label", "role=wbe", "--", "true")
 	w.check(t, 64, `^$`, `did you mean role=web\?`, "run", "--label", "role:web", "--", "true")
-	w.check(t, 64, `^$`, `fleet exec node01 -- ls -l`, "exec", "node01", "ls", "-l")
+	w.check(t, 64, `^$`, `-- before the program: fleet exec node01 -- id \.\.\.`, "exec", "node01", "id", "--user", "nobody")
 	w.check(t, 64, `^$`, `did you mean fleet node ls\?`, "hosts")
 	w.check(t, 0, `^$`, ``, "command", "ls", "-o", "name")
 }
