@@ -126,6 +126,9 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return reportUpgrade(env, c, result, binaries.Name(), nil)
 	}
+	if err := result.Refusal(); err != nil {
+		return err
+	}
 	question := fmt.Sprintf("Upgrade %s to %s?", display.Count(u.Plan.Hosts(), "host"), binaries.Name())
 	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err
@@ -249,6 +252,10 @@ func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 
 // showStandingWork prints the work that the new release will stop, and what could not be checked.
 func showStandingWork(env *cmdenv.Env, r upgradecheck.Report) {
+	for _, block := range r.Blocks {
+		message := fmt.Sprintf("%s %s prevents the upgrade: %s", block.Type, block.Name, block.Reason)
+		env.WarningLines([]fleet.Warning{{Message: message, Remedy: block.Remedy}})
+	}
 	for _, stop := range r.Stops {
 		message := fmt.Sprintf("%s %s will stop once all voters are upgraded: %s", stop.Type, stop.Name, stop.Reason)
 		env.WarningLines([]fleet.Warning{{Message: message, Remedy: stop.Remedy}})

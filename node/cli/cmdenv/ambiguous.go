@@ -149,7 +149,7 @@ func shellReading(words []string) string {
 	for i, word := range words {
 		isExpansion := !strings.ContainsAny(word, whitespace+`|&;<>()\'"`) // such as *.log or $HOME
 		isLine := i == 0 || restOfLine().MatchString(word)
-		forShell := slices.Contains(operators, i) || mayBeForShell(words, i) && (isExpansion || isLine)
+		forShell := slices.Contains(operators, i) || (mayBeForShell(words, i) && (isExpansion || isLine))
 
 		script[i] = word
 		if needsQuotes(word) && !forShell {

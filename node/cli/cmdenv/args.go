@@ -45,7 +45,7 @@ func (e *Env) ArgsMode(c *cli.Context) (string, error) {
 
 // IsScript reports whether the host's shell is to interpret the words.
 func IsScript(words []string, mode string) bool {
-	return mode == ArgsJoin || mode == ArgsAuto && len(words) == 1
+	return mode == ArgsJoin || (mode == ArgsAuto && len(words) == 1)
 }
 
 // CommandLine returns the script for the words of "fleet run", and the shell that must run it.

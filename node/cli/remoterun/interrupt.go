@@ -137,7 +137,8 @@ func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress, ca
 	case strings.HasPrefix(answer, answerDetach):
 		return nil
 	case strings.HasPrefix(answer, answerCancel):
-		if a.cancelled = cancelAtPrompt(env, cancel); !a.cancelled && !answered {
+		a.cancelled = cancelAtPrompt(env, cancel)
+		if !a.cancelled && !answered {
 			return nil // the user wants to leave, and readAnswer still holds the input
 		}
 	}

@@ -118,6 +118,9 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 	if _, err := policy.Parse(name, content); err != nil {
 		return none, err
 	}
+	if err := CheckLinkTargets(role); err != nil {
+		return none, err
+	}
 
 	changes := []client.Change{definitions.NewVersion(name, content, nil)}
 	done, err := definitions.Put(ctx, api, fleet.RoleType, changes, ifVersion)

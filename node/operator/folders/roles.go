@@ -31,6 +31,9 @@ func pinRole(pinner *access.Pinner, item *folder.Item) (*folder.Item, []fleet.Wa
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := access.CheckLinkTargets(role); err != nil {
+		return nil, nil, err
+	}
 
 	pinned := *item
 	pinned.Content = policy.Encode(role)

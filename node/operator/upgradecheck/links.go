@@ -2,11 +2,10 @@ package upgradecheck
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/operator/access"
 	"fleet/node/spec/policy"
 )
 
@@ -24,20 +23,9 @@ func checkLinkTargets(ctx context.Context, api *client.Client, r *Report) error 
 			r.addGap("role "+d.Name, err.Error(), "")
 			continue
 		}
-		allowsAnyTarget := func(rule fleet.AccessRule) bool { return slices.ContainsFunc(rule.Documents, limitsOnlyPath) }
-		if slices.ContainsFunc(role.Rules, allowsAnyTarget) {
-			r.Changes = append(r.Changes, Stop{
-				Type:   "role",
-				Name:   d.Name,
-				Reason: "it limits the Path of Fleet-File but allows any Target, so it could write to any file through a link",
-				Remedy: fmt.Sprintf("before you upgrade, remove Target or list its values; see: fleet role show %s", d.Name),
-			})
+		if err := access.CheckLinkTargets(role); err != nil {
+			r.Blocks = append(r.Blocks, Stop{Type: "role", Name: d.Name, Reason: err.Error(), Remedy: fleet.HintOf(err)})
 		}
 	}
 	return nil
-}
-
-func limitsOnlyPath(d fleet.DocumentRule) bool {
-	targets, allowsTarget := d.Parameters["Target"]
-	return d.Name == "Fleet-File" && len(d.Parameters["Path"]) > 0 && allowsTarget && len(targets) == 0
 }

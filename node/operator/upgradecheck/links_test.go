@@ -15,17 +15,20 @@ func TestRoleThatCouldWriteThroughALink(t *testing.T) {
 
 	withFleetToUpgrade(t, func(f *sim.Fleet, admin *client.Client) {
 		for name, parameters := range map[string]map[string][]string{
-			"any-target": {"Path": {"/etc/motd"}, "Content": {}, "State": {}, "Target": {}},
-			"one-target": {"Path": {"/etc/motd"}, "Content": {}, "State": {}, "Target": {"/run/motd"}},
-			"no-target":  {"Path": {"/etc/motd"}, "Content": {}},
-			"any-path":   {"Path": {}, "Content": {}, "State": {}, "Target": {}},
+			"any-target":  {"Path": {"/etc/motd"}, "Content": {}, "State": {}, "Target": {}},
+			"one-target":  {"Path": {"/etc/motd"}, "Content": {}, "State": {}, "Target": {"/run/motd"}},
+			"no-target":   {"Path": {"/etc/motd"}, "Content": {}},
+			"only-links":  {"Path": {"/srv/current"}, "State": {"link"}, "Target": {}},
+			"any-command": {"Path": {"/etc/motd"}, "State": {}, "Target": {}, "Validate": {}},
+			"any-path":    {"Path": {}, "Content": {}, "State": {}, "Target": {}},
 		} {
 			file := fleet.DocumentRule{Name: "Fleet-File", SHA256: []string{fleet.Sum(content).String()}, Parameters: parameters}
 			f.PutRole(admin, name, fleet.AccessRule{Operations: []string{"SendCommand"}, Documents: []fleet.DocumentRule{file}})
 		}
 
-		if got := Run(f.T.Context(), admin, entry.MaxLevel).Changes; len(got) != 1 || got[0].Name != "any-target" {
-			f.T.Errorf("got %+v, want only the role any-target", got)
+		r := Run(f.T.Context(), admin, entry.MaxLevel)
+		if len(r.Blocks) != 1 || r.Blocks[0].Name != "any-target" || r.Blocks[0].Remedy == "" || r.Refusal() == nil {
+			f.T.Errorf("got %+v and %v, want a refusal for only the role any-target", r.Blocks, r.Refusal())
 		}
 	})
 }

@@ -20,6 +20,9 @@ import (
 type Report struct {
 	Stops []Stop `json:"Stops,omitempty"`
 
+	// Blocks lists what would give someone more access. The upgrade must not start before it is fixed.
+	Blocks []Stop `json:"Blocks,omitempty"`
+
 	// Changes lists the work that will have another effect.
 	Changes []Stop `json:"Changes,omitempty"`
 
@@ -105,6 +108,16 @@ func (r *Report) applyRules(ctx context.Context, api *client.Client, level uint3
 		}
 	}
 	return nil
+}
+
+// Refusal returns the error for an upgrade that must not start, or nil.
+func (r *Report) Refusal() error {
+	if len(r.Blocks) == 0 {
+		return nil
+	}
+	first := r.Blocks[0]
+	return fleet.Errorf(fleet.Conflict, "the upgrade would widen %s %s: %s", first.Type, first.Name, first.Reason).
+		WithHint("%s; then repeat this command", first.Remedy)
 }
 
 // addGap records what was not checked, unless that is already listed.
