@@ -4,7 +4,7 @@ test("a window is listed, run, stopped, paused and deleted", async ({ page, admi
   const name = unique("nightly");
   const put = (script: string) =>
     admin.run(`fleet window put ${name} --schedule 'cron(0 2 1 1 ? *)' --timezone Asia/Tokyo --duration 3h --cutoff 1h \
-      --description '${markup}' --node 'node[16-18]' --concurrency 1 -- '${script}'`);
+      --description '${markup}' --node 'node[16-18]' --concurrency 1 --max-errors 3 -- '${script}'`);
   const history = async () => JSON.parse(await admin.run(`fleet window history ${name} -o json`)).Executions;
   await put("true");
   await admin.run(`fleet freeze put ${name} --window ${name} --from 2020-01-01 --until 2099-01-01`);
