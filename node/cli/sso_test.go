@@ -22,6 +22,11 @@ import (
 	"fleet/node/operator/logins"
 )
 
+// openScript acts as a browser. It writes its argument to the file "argument", and the link that this
+// leads to, to the file "opened".
+const openScript = `printf %s "$1" >argument
+sed -e 's/.*href="\([^"]*\)".*/\1/' -e 's/&amp;/\&/g' "${1#file://}" | tr -d '\n' >opening && mv opening opened`
+
 // scriptProvider returns a script command that starts an OIDC provider, sets ISSUER,
 // ISSUER_PORT and BROWSER, and writes ca.pem. The server also acts as a fake shared console,
 // which rejects every password login and echoes the credentials in its error.
@@ -39,7 +44,7 @@ func scriptProvider(t *testing.T, providers *sync.Map) func(*testscript.TestScri
 		ts.Setenv("ISSUER", s.URL)
 		ts.Setenv("ISSUER_PORT", s.URL[strings.LastIndexByte(s.URL, ':')+1:])
 		ts.Check(os.WriteFile(ts.MkAbs("ca.pem"), []byte(s.Provider().CA), 0o600))
-		ts.Check(os.WriteFile(ts.MkAbs("open.sh"), []byte(`printf %s "$1" >opening && mv opening opened`), 0o600))
+		ts.Check(os.WriteFile(ts.MkAbs("open.sh"), []byte(openScript), 0o600))
 		ts.Setenv("BROWSER", "sh open.sh")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/url"
 	"strings"
+	"sync"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
@@ -66,12 +67,14 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 
 // await opens the browser, and returns the query of the redirect.
 func (b BrowserLogin) await(ctx context.Context, link, state string, redirected <-chan url.Values) (url.Values, error) {
+	var opening sync.WaitGroup
+	defer opening.Wait() // until the file with the link is removed
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	opened := make(chan error, 1)
 	if b.Getenv != nil {
-		go func() { opened <- browser.Open(ctx, b.Getenv, link, nil) }()
+		opening.Go(func() { opened <- browser.Open(ctx, b.Getenv, link, nil) })
 	}
 
 	pasted := streamLines(ctx, b.Pasted)

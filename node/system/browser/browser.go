@@ -22,10 +22,11 @@ func Available(getenv func(string) string) bool {
 	return err == nil
 }
 
-// OpenSecret is Open for a link that is a credential. It passes the link in a private file,
-// because every user can read process arguments.
-func OpenSecret(ctx context.Context, getenv func(string) string, link string, done <-chan struct{}) error {
-	if _, err := browserCommand(getenv); err != nil {
+// Open starts the browser, and returns when that fails, done is closed or ctx ends. A login link is a
+// credential, and every user can read process arguments, so it passes the link in a private file.
+func Open(ctx context.Context, getenv func(string) string, link string, done <-chan struct{}) error {
+	argv, err := browserCommand(getenv)
+	if err != nil {
 		return err
 	}
 
@@ -47,16 +48,11 @@ func OpenSecret(ctx context.Context, getenv func(string) string, link string, do
 	}
 
 	address := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(file), "/")}
-	return Open(ctx, getenv, address.String(), done)
+	return run(ctx, append(argv, address.String()), done)
 }
 
-// Open starts the browser, and returns when that fails, done is closed or ctx ends.
-func Open(ctx context.Context, getenv func(string) string, link string, done <-chan struct{}) error {
-	argv, err := browserCommand(getenv)
-	if err != nil {
-		return err
-	}
-	browser := exec.Command(argv[0], append(argv[1:], link)...) //nolint:noctx // it outlives this process
+func run(ctx context.Context, argv []string, done <-chan struct{}) (err error) {
+	browser := exec.Command(argv[0], argv[1:]...) //nolint:noctx // it outlives this process
 	detach(browser)
 	if err := browser.Start(); err != nil {
 		return err
