@@ -13,12 +13,10 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/shorten"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 )
 
 const (
-	// maxUnconfirmed is how long background jobs run while no voter confirms their access.
-	maxUnconfirmed = 15 * time.Minute
-
 	maxParallelQuestions = 8
 	maxReason            = 300 // bytes
 )
@@ -76,7 +74,7 @@ func (h *hold) confirm(terms *rpc.RecordResponse) {
 
 // deadline returns when and why a hold ends, unless a voter confirms it first.
 func (h *hold) deadline() (at time.Time, reason string) {
-	unconfirmed := h.Confirmed.Add(maxUnconfirmed)
+	unconfirmed := h.Confirmed.Add(sessionwire.MaxUnconfirmed)
 	if !h.Expires.IsZero() && h.Expires.Before(unconfirmed) {
 		return h.Expires, reasonExpired
 	}

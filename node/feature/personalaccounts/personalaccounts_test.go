@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/sessionwire"
 )
 
 // inWorld runs a test with fake time, a new host and its first agent.
@@ -158,7 +159,7 @@ func TestAccessEndsWhileTheAgentIsDown(t *testing.T) {
 			w.startAgent()
 		},
 		"the agent does not return": func(w *world, _ *access) {
-			w.guardFor(maxUnconfirmed + time.Minute)
+			w.guardFor(sessionwire.MaxUnconfirmed + time.Minute)
 		},
 		"the guard is stopped too": func(w *world, _ *access) {
 			newPart(w, noVoters{}, w, discardLog).reviewUnattended(w.t.Context(), true)

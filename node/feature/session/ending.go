@@ -23,6 +23,9 @@ func KillCause(cause error) error { return endError{cause, sessionwire.Killed} }
 // ExpiryCause is like KillCause, but for a hangup with the ending Expired.
 func ExpiryCause(cause error) error { return endError{cause, sessionwire.Expired} }
 
+// CutOffCause is like KillCause, but for a hangup with the ending CutOff.
+func CutOffCause(cause error) error { return endError{cause, sessionwire.CutOff} }
+
 // endError is a cause that determines the Ending.
 type endError struct {
 	error

@@ -5,9 +5,13 @@ package sessionbroker
 // There is no separate RPC for that. Voters check the access whenever a host uploads a chunk of a
 // recording (rpc.MethodRecord), so the host sends that request without a chunk. An error tells it
 // that the access was revoked or has expired, and a response tells it how much time is left.
+//
+// A host that gets neither cannot know of a revocation, so it eventually hangs up. If there was one, it
+// kills what remains once it reaches a voter again; see Revoked.
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -17,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 )
 
 var _ runcmd.Revocable = plugin{}
@@ -58,27 +63,41 @@ func (p *Part) checkAccess(ctx context.Context, id fleet.CommandID, end context.
 	return terms
 }
 
-// watchAccess checks a session until it ends, and warns before the operator's access expires.
-// It sends the current warning, or "", after each response. The session ignores repeated texts.
+var errCutOff = errors.New("this host cannot confirm your access with the voters")
+
+// watchAccess checks a session until it ends, and warns before the operator's access expires or has
+// been unconfirmed for too long. It sends the current warning, or "", after each check. The session
+// ignores repeated texts.
 func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings chan<- string, end context.CancelCauseFunc) {
-	warned := false
+	confirmed := time.Now()
+	cutOff := time.AfterFunc(sessionwire.MaxUnconfirmed, func() { end(session.CutOffCause(errCutOff)) })
+	defer cutOff.Stop()
+
+	warning := ""
 	wait := time.Second
 	for sleep.For(ctx, wait) {
 		terms := p.checkAccess(ctx, id, end)
 		wait = revocationPoll
+
+		text := ""
 		if terms == nil {
-			continue
-		}
-		if terms.Left > 0 {
-			// Check again just after the expiry, so that the session ends on time.
-			wait = min(wait, terms.Left+100*time.Millisecond)
+			if time.Since(confirmed) < sessionwire.MaxUnconfirmed-cutOffNotice {
+				continue
+			}
+			text = errCutOff.Error() + "; unless that changes, this session is hung up in less than 10 minutes"
+		} else {
+			confirmed = time.Now()
+			cutOff.Reset(sessionwire.MaxUnconfirmed)
+			if terms.Left > 0 {
+				// Check again just after the expiry, so that the session ends on time.
+				wait = min(wait, terms.Left+100*time.Millisecond)
+			}
+			text = expiryWarning(terms)
 		}
 
-		text := expiryWarning(terms)
-		if text != "" {
-			warned = true
-		} else if warned {
-			warned = false
+		lifted := warning != "" && text == ""
+		warning = text
+		if lifted {
 			text = "your access was renewed; this session stays open"
 		}
 		select {

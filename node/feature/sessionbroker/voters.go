@@ -18,6 +18,9 @@ const (
 	// permission.
 	revocationPoll = 10 * time.Second
 
+	// cutOffNotice is how long before sessionwire.MaxUnconfirmed a terminal is warned.
+	cutOffNotice = 10 * time.Minute
+
 	// revocationTimeout limits that check when the connection breaks.
 	revocationTimeout = 2 * time.Second
 

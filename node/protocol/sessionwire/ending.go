@@ -1,5 +1,11 @@
 package sessionwire
 
+import "time"
+
+// MaxUnconfirmed is how long a session, or the jobs of a personal account, continue while no voter
+// confirms their operator's access. It bounds how long they can outlive a revocation.
+const MaxUnconfirmed = 15 * time.Minute
+
 // Ending is how a session ended. The values are stored and shown to users.
 type Ending string
 
@@ -14,5 +20,6 @@ const (
 	RecordingFailed Ending = "recording-failed"
 	LoginLost       Ending = "login-lost" // the login process failed, or was killed on the host
 	Expired         Ending = "expired"    // the operator's access ended without a revocation
+	CutOff          Ending = "cut-off"    // no voter confirmed the operator's access in time
 	Killed          Ending = "killed"
 )

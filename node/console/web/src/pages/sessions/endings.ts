@@ -6,6 +6,7 @@ export const endings: Record<string, string> = {
   killed: "An operator killed the session.",
   revoked: "The operator's permission for the session was revoked.",
   expired: "The operator's access expired, or they logged out.",
+  "cut-off": "The host could not confirm the operator's access with the voters.",
   "agent-stopped": "The host's agent was stopped, restarted or upgraded.",
   "agent-crashed": "The agent or its host crashed.",
   "recording-failed": "The voters could not store the recording.",
