@@ -47,6 +47,9 @@ type Session struct {
 	Parameters  map[string]Parameter
 	Warnings    []string
 
+	// LogInputs names the inputs that ask for the session to be logged in AWS. They have no effect.
+	LogInputs []string
+
 	tree map[string]any // the document as parsed, with its references still in place
 }
 
@@ -163,6 +166,13 @@ func (r *sessionReader) readDocument(s spot, d *Session, tree any) {
 	}
 
 	r.settings(s, d.Type, m) // only to record errors
+
+	inputs, _ := m["inputs"].(map[string]any)
+	for _, key := range []string{"s3BucketName", "cloudWatchLogGroupName"} {
+		if r.text(s.key("inputs"), inputs, key) != "" {
+			d.LogInputs = append(d.LogInputs, key)
+		}
+	}
 }
 
 // rejectStored records an error if v refers to a stored parameter. Anyone who can write that
@@ -223,11 +233,6 @@ func (r *sessionReader) command(s spot, m map[string]any) SessionCommand {
 }
 
 func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
-	for _, key := range []string{"s3BucketName", "cloudWatchLogGroupName"} {
-		if r.text(s, m, key) != "" {
-			r.warn(s.key(key), "has no effect; to record sessions, see: fleet session recording --help")
-		}
-	}
 	if r.text(s, m, "kmsKeyId") != "" {
 		r.warn(s.key("kmsKeyId"), "has no effect; sessions are encrypted with TLS and SSH")
 	}

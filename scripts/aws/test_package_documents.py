@@ -93,7 +93,7 @@ resource "aws_ssm_document" "preferences" {
   content = jsonencode({
     schemaVersion = "1.0"
     sessionType   = "Standard_Stream"
-    inputs        = { s3BucketName = "logs", kmsKeyId = null, idleSessionTimeout = var.updated ? 30 : 20, shellProfile = { linux = "", windows = "" } }
+    inputs        = { s3BucketName = "", kmsKeyId = null, idleSessionTimeout = var.updated ? 30 : 20, shellProfile = { linux = "", windows = "" } }
   })
 }
 

@@ -36,11 +36,13 @@ def create(ssm):
 
 def test_preferences(admin, ssm, ids, start, create, logged, limited):
     client, warnings = logged
-    inputs = {"s3BucketName": "logs", "cloudWatchLogGroupName": "", "kmsKeyId": None, "idleSessionTimeout": "7", "maxSessionDuration": 90,
+    assert "no recording policy" in fails("InvalidDocumentContent", ssm.create_document, Name=PREFERENCES, DocumentType="Session",
+                                          Content=content(inputs={"s3BucketName": "logs"}))
+    inputs = {"s3BucketName": "", "cloudWatchLogGroupName": None, "kmsKeyId": "key", "idleSessionTimeout": "7", "maxSessionDuration": 90,
               "runAsEnabled": False, "runAsDefaultUser": "nobody", "shellProfile": {"linux": "X=$((6*7))\necho profile-$X; exit", "windows": "date"}}
     create(content(inputs=inputs), PREFERENCES, client, Tags=[{"Key": "Team", "Value": "ops"}])
     [warning] = warnings().splitlines()
-    assert "inputs.s3BucketName: has no effect" in warning
+    assert "inputs.kmsKeyId: has no effect" in warning
 
     user = limited("--may StartSession --label role=db")
     session = user.start_session(Target=ids["node04"])

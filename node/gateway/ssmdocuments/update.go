@@ -31,7 +31,7 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		return nil, missingDocumentError(ctx, c, k, req.Name)
 	}
 
-	info, err := checkDocument(c, k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
+	info, err := checkDocument(ctx, c, k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
 	if err != nil {
 		return nil, err
 	}

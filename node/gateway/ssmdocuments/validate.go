@@ -5,6 +5,9 @@ package ssmdocuments
 
 import (
 	"cmp"
+	"context"
+	"fmt"
+	"strings"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -15,6 +18,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/runbooks"
+	"fleet/node/operator/sessions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/folder"
@@ -31,7 +35,9 @@ func checkOwnDocument(name string) error {
 }
 
 // checkDocument validates a new version, logs its warnings and returns what to store about it.
-func checkDocument(c *call.Call, k *objects.Kind, name, content, format, versionName string) (info documentVersionInfo, _ error) {
+func checkDocument(
+	ctx context.Context, c *call.Call, k *objects.Kind, name, content, format, versionName string,
+) (info documentVersionInfo, _ error) {
 	if k == objects.Freeze { // calendarContent validates the text while converting it
 		return documentVersionInfo{Name: versionName}, checkCalendarFormat(name, format)
 	}
@@ -53,8 +59,33 @@ func checkDocument(c *call.Call, k *objects.Kind, name, content, format, version
 	if format == documentJSON && !isJSON {
 		return info, awsjson.Errorf(badDocumentContent, "the content is not JSON: set DocumentFormat to YAML")
 	}
+	if k == objects.SessionDocument {
+		if err := checkSessionLogs(ctx, c, []byte(content)); err != nil {
+			return info, err
+		}
+	}
 	c.Warn(notes...)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
+}
+
+// checkSessionLogs rejects a Session document that asks for logs while some sessions leave no record.
+func checkSessionLogs(ctx context.Context, c *call.Call, content []byte) error {
+	d, err := document.ParseSession(content)
+	if err != nil || len(d.LogInputs) == 0 {
+		return err
+	}
+
+	inputs := strings.Join(d.LogInputs, " and ")
+	unrecorded, err := sessions.UnrecordedHosts(ctx, c.API)
+	if err != nil {
+		return fmt.Errorf("%s requires recording policies that cover all hosts: %w", inputs, err)
+	}
+	if len(unrecorded) > 0 {
+		return awsjson.Errorf(badDocumentContent,
+			"fleet does not send session logs to S3 or CloudWatch, and no recording policy covers %s: remove %s, or record sessions with: %s",
+			fleet.FewOf(unrecorded), inputs, sessions.RecordAllCommand)
+	}
+	return nil
 }
 
 // ContentNotes returns the warnings that CreateDocument gives for the content of a document or runbook.

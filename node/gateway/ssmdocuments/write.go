@@ -79,7 +79,7 @@ func (s *Service) createDocument(ctx context.Context, c *call.Call, req *model.C
 	if err != nil {
 		return nil, err
 	}
-	info, err := checkDocument(c, k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
+	info, err := checkDocument(ctx, c, k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/gateway/ssmdocuments"
+	"fleet/node/operator/sessions"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
@@ -134,6 +135,10 @@ func (a *Account) convertSessionDocument(name string, content []byte) {
 	}
 
 	a.differs(title(definition.SessionDocument, name), "see docs/automate/aws-documents.md", prefixed(name+":", parsed.Warnings)...)
+	if len(parsed.LogInputs) > 0 {
+		a.skip("record sessions with: "+sessions.RecordAllCommand,
+			"the session logs of the document %s: fleet does not send them to S3 or CloudWatch", name)
+	}
 	item := &folder.Item{Type: definition.SessionDocument, Name: name, Content: content}
 	a.SessionDocuments = append(a.SessionDocuments, item)
 }
