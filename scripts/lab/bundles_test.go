@@ -70,6 +70,9 @@ func (r *room) carry(from, to *lab.Host, paths ...string) {
 // out runs "fleet bundle" on the connected machine.
 func (r *room) out(code int, line string) lab.Result {
 	r.t.Helper()
+	if strings.HasPrefix(line, "create ") && strings.Contains(line, "--request") {
+		line += " --allow http://127.0.0.1:8000 --allow http://127.0.0.1:8001"
+	}
 	result := r.outside.RunIn(slow, strings.Fields("fleet bundle "+line)...)
 	r.t.Logf("outside$ fleet bundle %s\n%s%s", line, result.Stderr, result.Stdout)
 	return result.Want(code)
@@ -309,7 +312,8 @@ func TestSnapshotFromPeer(t *testing.T) {
 	t.Parallel()
 	p := newPeerPackages(t, 2, func(o *lab.Options) { o.Disk = 400 << 20 })
 	p.hosts[1].Sh("echo 'deb http://127.0.0.1:8001 inside main' >>/etc/apt/sources.list").OK()
-	p.fleet(2, "snapshot create partial --from host1 --store host2").Has("127.0.0.1:8001.*--skip")
+	p.fleet(1, "snapshot create partial --from host1 --store host2").Has("--allow 'http://127.0.0.1:8001")
+	p.fleet(2, "snapshot create partial --from host1 --store host2 --allow http://127.0.0.1:8001").Has("127.0.0.1:8001.*--skip")
 	p.fleet(0, "snapshot create dec --from host1 --store host2 --skip http://127.0.0.1:8001").Has("only host2 stores").Has("created: .* on host2")
 	p.mirror.Stop()
 	p.fleet(0, "patch install --all --snapshot dec --watch 1s --reboot never --yes").Has("2 compliant")

@@ -115,7 +115,7 @@ func describeRequest(env *cmdenv.Env, request *snapshots.Collected) {
 	seen := map[string]bool{}
 	for _, s := range request.Systems {
 		for _, url := range s.URLs() {
-			if line := "  " + s.Product() + "  " + url; !seen[line] {
+			if line := "  " + s.Product() + "  " + exportspec.WithoutCredentials(url); !seen[line] {
 				seen[line] = true
 				env.Say(line)
 			}
@@ -123,7 +123,7 @@ func describeRequest(env *cmdenv.Env, request *snapshots.Collected) {
 	}
 
 	for _, server := range request.ServersWithTokens() {
-		env.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request and its bundles like a password")
+		env.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request like a password")
 	}
 }
 
@@ -213,7 +213,7 @@ func createWithProgress(env *cmdenv.Env, c *cli.Context, o bundles.CreateOptions
 		f, notes, createErr = bundles.Create(c.Context, c.Args().First(), o)
 		return createErr
 	}
-	err = exportAfterAsking(env, o.ExportOptions, endProgress, attempt)
+	err = exportAfterAsking(env, c, o.ExportOptions, endProgress, attempt)
 	return f, notes, err
 }
 

@@ -40,17 +40,16 @@ func exportFlags() []cli.Flag {
 		opt.Mirror.Define("download a repository from a mirror: `URL=OTHER_URL`, or ID=URL for dnf; repeatable"),
 		opt.Skip.Define("omit the repository with this `URL` or dnf ID; repeatable"),
 		opt.Allow.Define("read repositories below `URL` although the downloading machine does not have them; repeatable"),
-		opt.KnownOnly.Define("fail if hosts name any other repository; the default is to ask on a terminal, and otherwise to warn"),
+		opt.KnownOnly.Define("fail if hosts name any other repository, even on a terminal, where the default is to ask"),
 	}
 }
 
 func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
 	o = exportspec.ExportOptions{
-		Add:       opt.Add.Get(c),
-		Skip:      opt.Skip.Get(c),
-		Mirrors:   map[string]string{},
-		Allow:     opt.Allow.Get(c),
-		KnownOnly: opt.KnownOnly.Get(c),
+		Add:     opt.Add.Get(c),
+		Skip:    opt.Skip.Get(c),
+		Mirrors: map[string]string{},
+		Allow:   opt.Allow.Get(c),
 	}
 
 	for _, url := range o.Allow {
@@ -75,21 +74,23 @@ func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
 	if err := snapshot.CheckSkip(o.Skip); err != nil {
 		return o, cmdenv.Usagef("%v", err)
 	}
+	for _, entry := range o.Skip {
+		if above := exportspec.BeforeToken(entry); above != entry {
+			return o, cmdenv.Usagef("invalid --skip: the URL seems to contain a token, which would be stored in the result").
+				WithHint("use the repository's ID for dnf, or: --skip %s", above)
+		}
+	}
 	return o, nil
 }
 
 // exportAfterAsking runs an export. On a terminal, it asks before the export reads a repository
 // that the downloading machine does not have. endProgress clears the progress display.
-func exportAfterAsking(env *cmdenv.Env, o exportspec.ExportOptions, endProgress func(), export func(exportspec.ExportOptions) error) error {
-	if !env.InTTY || o.KnownOnly {
-		return export(o)
-	}
-
-	// With KnownOnly, the first attempt fails with the list of repositories to ask about.
-	o.KnownOnly = true
+func exportAfterAsking(
+	env *cmdenv.Env, c *cli.Context, o exportspec.ExportOptions, endProgress func(), export func(exportspec.ExportOptions) error,
+) error {
 	err := export(o)
 	unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err)
-	if !ok {
+	if !ok || !env.InTTY || opt.KnownOnly.Get(c) {
 		return err
 	}
 

@@ -250,7 +250,7 @@ func snapshotCreate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	attempt := func(options exportspec.ExportOptions) error {
 		return s.Create(c.Context, *downloader, request.Request, options)
 	}
-	err = exportAfterAsking(env, export, endProgress, attempt)
+	err = exportAfterAsking(env, c, export, endProgress, attempt)
 	endProgress()
 	warn(env, s.Notes) // a failed attempt can have notes too
 	if err != nil {

@@ -169,7 +169,7 @@ func (c *Collected) addStoredFiles(ctx context.Context, api *client.Client) erro
 
 // Create has a peer download what a request needs, and stores that as the snapshot.
 func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *exportspec.Request, o exportspec.ExportOptions) error {
-	order, err := json.Marshal(exportspec.SnapshotOrder{ExportOptions: o, Request: request.Encode()})
+	order, err := json.Marshal(exportspec.SnapshotOrder{ExportOptions: o, Request: request.Encode(), KnownOnly: true})
 	if err != nil {
 		return err
 	}
@@ -200,8 +200,8 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *expo
 		return err
 	}
 
-	// The repositories' URLs come from the hosts. With o.KnownOnly, the peer downloads nothing if
-	// some of them are not among its own.
+	// The repositories' URLs come from the hosts. The peer downloads nothing if some of them are
+	// neither among its own nor approved.
 	if len(created.Unfamiliar) > 0 {
 		return exportspec.NewUnfamiliarError(created.Unfamiliar)
 	}

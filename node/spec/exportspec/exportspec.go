@@ -7,6 +7,7 @@ package exportspec
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -18,17 +19,19 @@ type ExportOptions struct {
 	Skip    []string          `json:"Skip,omitempty"`    // see snapshot.Skips
 	Mirrors map[string]string `json:"Mirrors,omitempty"` // where to download instead, by the start of a URL
 
-	// An export warns of a repository that this machine does not have, unless its URL is below one
-	// in Allow, or AllowAll is set. With KnownOnly, it fails with an UnfamiliarError instead.
-	Allow     []string `json:"Allow,omitempty"`
-	AllowAll  bool     `json:"AllowAll,omitempty"`
-	KnownOnly bool     `json:"KnownOnly,omitempty"`
+	// An export fails with an UnfamiliarError for a repository that this machine does not have, unless
+	// its URL is below one in Allow, or AllowAll is set.
+	Allow    []string `json:"Allow,omitempty"`
+	AllowAll bool     `json:"AllowAll,omitempty"`
 }
 
 // SnapshotOrder is the stored file that fleet:createSnapshot reads.
 type SnapshotOrder struct {
 	ExportOptions
 	Request json.RawMessage `json:"Request"`
+
+	// KnownOnly is always true. Without it, a peer of release 0.6.0 reads unfamiliar repositories.
+	KnownOnly bool `json:"KnownOnly,omitempty"`
 }
 
 // SnapshotCreated is what fleet:createSnapshot prints.
@@ -43,11 +46,11 @@ type SnapshotCreated struct {
 	// OriginsChecked is always true. Without it, a client of release 0.6.0 takes the peer for an old one.
 	OriginsChecked bool `json:"OriginsChecked,omitempty"`
 
-	// Unfamiliar is set instead of Manifest if KnownOnly stopped the export.
+	// Unfamiliar is set instead of Manifest if those repositories stopped the export.
 	Unfamiliar []string `json:"Unfamiliar,omitempty"`
 }
 
-// UnfamiliarError lists the repositories that kept an export with KnownOnly from starting.
+// UnfamiliarError lists the repositories that kept an export from starting.
 type UnfamiliarError struct{ URLs []string }
 
 func (e *UnfamiliarError) Error() string {
@@ -56,8 +59,14 @@ func (e *UnfamiliarError) Error() string {
 
 // NewUnfamiliarError returns an error that wraps an UnfamiliarError.
 func NewUnfamiliarError(urls []string) error {
-	return fleet.Errorf(fleet.Conflict, "%w", &UnfamiliarError{URLs: urls}).
-		WithHint("approve a repository with --allow URL, or leave it out with --skip URL")
+	var hidden, flags []string
+	for _, url := range urls {
+		url = WithoutCredentials(url)
+		hidden = append(hidden, url)
+		flags = append(flags, "--allow '"+strings.ReplaceAll(BeforeToken(url), "'", `'\''`)+"'")
+	}
+	return fleet.Errorf(fleet.Conflict, "%w", &UnfamiliarError{URLs: hidden}).
+		WithHint("leave a repository out with --skip URL, or if you trust them all, add: %s", strings.Join(slices.Compact(flags), " "))
 }
 
 // Prefixes of the names in a snapshot's manifest.

@@ -48,6 +48,7 @@ type Export struct {
 	Root string // of this machine's configuration; empty for "/"
 
 	own     *ownRepositories                 // those that this machine itself is configured to use
+	tokens  exportspec.Tokens                // to hide in messages
 	dir     string                           // temporary working directory
 	entries map[fileset.File][]fileset.Entry // the snapshot so far; a file can have several names
 	indexes map[string]fileset.File          // the content of each index, by name
@@ -63,8 +64,24 @@ type Export struct {
 	added map[patchspec.Named]error
 }
 
-// Run returns the files of the snapshot.
-func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
+// Run returns the files of the snapshot. Its errors and notes omit the credentials in URLs.
+func (x *Export) Run(ctx context.Context) ([]fileset.Entry, error) {
+	x.tokens = x.Request.Tokens()
+	files, err := x.run(ctx)
+
+	// The user must see the servers that they approve, so a host's "tokens" must not hide those.
+	if _, unfamiliar := errors.AsType[*exportspec.UnfamiliarError](err); err == nil || unfamiliar {
+		return files, err
+	}
+
+	text, hint := x.tokens.Hide(err.Error()), x.tokens.Hide(fleet.HintOf(err))
+	if text == err.Error() && hint == fleet.HintOf(err) {
+		return nil, err
+	}
+	return nil, fleet.Errorf(fleet.KindOf(err), "%s", text).WithHint("%s", hint)
+}
+
+func (x *Export) run(ctx context.Context) (files []fileset.Entry, err error) {
 	x.entries = map[fileset.File][]fileset.Entry{}
 	x.indexes = map[string]fileset.File{}
 	x.byChecksum = map[pkgmanager.Checksum]fileset.File{}
@@ -151,7 +168,7 @@ func (x *Export) checkRepositoryOptions() error {
 	for _, entry := range slices.Concat(x.Skip, slices.Collect(maps.Keys(x.Mirrors))) {
 		matchesURL := slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) })
 		if !matchesURL && !slices.Contains(ids, entry) {
-			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", exportspec.WithoutUser(entry)).
+			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", entry).
 				WithHint("they have: %s", strings.Join(textlist.Union(urls, ids), ", "))
 		}
 	}
@@ -194,14 +211,14 @@ func (x *Export) downloadURL(id, url string) (string, bool) {
 }
 
 func (x *Export) note(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(x.Notes, text) {
+	if text := x.tokens.Hide(fmt.Sprintf(format, args...)); !slices.Contains(x.Notes, text) {
 		x.Notes = append(x.Notes, text)
 	}
 }
 
 // withRepositoryHint adds the remedies to an error about a repository.
 func withRepositoryHint(err error) error {
-	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", exportspec.WithoutUser(err.Error())).
+	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %v", err).
 		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
 }
 

@@ -126,8 +126,7 @@ func (x *Export) fetch(ctx context.Context, c *choice) error {
 		}
 		cause := cmp.Or(d.failed[t], errors.New("cannot get it with the checksum that its index lists"))
 		if !c.needed[t] {
-			x.note("%s: left out %s, which no host needs while the baselines reject that update: %s",
-				c.product, t.Line(), exportspec.WithoutUser(cause.Error()))
+			x.note("%s: left out %s, which no host needs while the baselines reject that update: %v", c.product, t.Line(), cause)
 			continue
 		}
 		x.noteIncomplete("%s: left out %s: %v", c.product, t.Line(), cause)
@@ -259,7 +258,7 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 	// Several systems can share an index, but must all have seen the same content.
 	if earlier, ok := x.indexes[name]; ok {
 		if earlier != plain {
-			return fmt.Errorf("the index %s changed during the download; try again", name)
+			return fmt.Errorf("the index %s changed during the download; try again", path)
 		}
 		return nil
 	}

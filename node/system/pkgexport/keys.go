@@ -88,7 +88,7 @@ func (x *Export) checkPackageSigners(ctx context.Context, s *exportspec.Sources,
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			x.note("%s: cannot check the key of the repository %s: %s", s.Product(), repo.ID, exportspec.WithoutUser(err.Error()))
+			x.note("%s: cannot check the key of the repository %s: %v", s.Product(), repo.ID, err)
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ import (
 // noteIncomplete adds a note about something that keeps hosts from being fully patched.
 func (x *Export) noteIncomplete(format string, args ...any) {
 	x.Incomplete = true
-	x.note("%s", exportspec.WithoutUser(fmt.Sprintf(format, args...)))
+	x.note(format, args...)
 }
 
 func (x *Export) addGap(format string, args ...any) {
@@ -62,7 +62,7 @@ func (x *Export) leaveOutBadAptLists(ctx context.Context, all exportspec.Sources
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(suites)) {
-		x.Progress("downloading the indexes of " + name)
+		x.Progress("downloading the indexes of " + x.tokens.Hide(name))
 		x.tryAptSuite(ctx, all, suites[name])
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

@@ -60,6 +60,7 @@ func (r *trip) wantIncomplete(packages string, patterns ...string) {
 // exportAgain runs a new export of the same request, to the same disk.
 func (r *trip) exportAgain() error {
 	r.export = &Export{Request: r.export.Request, Root: r.export.Root, Has: r.has, Save: r.save, Progress: r.export.Progress}
+	r.export.AllowAll = true
 	_, err := r.export.Run(r.t.Context())
 	return err
 }

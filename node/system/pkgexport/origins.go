@@ -3,7 +3,7 @@ package pkgexport
 // An export downloads packages on this machine, for hosts that cannot reach their repositories.
 // The hosts choose the URLs in its request, and one of them may be compromised. This file compares
 // those URLs with this machine's own configuration, so that a host can neither have it read an
-// arbitrary location unnoticed, nor send its repository credentials to another server.
+// arbitrary location, nor send its repository credentials to another server.
 //
 // With dnf, a host also supplies the variables in its URLs, such as $releasever, so those are checked too.
 
@@ -222,16 +222,10 @@ func (x *Export) unfamiliarRPMURLs(s *exportspec.Sources, allowed []string) (url
 	return urls
 }
 
-// checkOrigins fails, or warns, if the request has unfamiliar repositories.
+// checkOrigins fails if the request has unfamiliar repositories.
 func (x *Export) checkOrigins() error {
-	urls := x.unfamiliarURLs()
-	switch {
-	case len(urls) == 0 || x.AllowAll:
-		return nil
-	case x.KnownOnly:
+	if urls := x.unfamiliarURLs(); len(urls) > 0 && !x.AllowAll {
 		return exportspec.NewUnfamiliarError(urls)
 	}
-
-	x.note("%v; if you expect them, add --allow URL", &exportspec.UnfamiliarError{URLs: urls})
 	return nil
 }

@@ -133,12 +133,6 @@ func TestUnfamiliarRepositories(t *testing.T) {
 		x := builder(t)
 		x.ExportOptions, x.Request = c.options, &exportspec.Request{Systems: []*exportspec.HostSystem{{Sources: c.sources}}}
 
-		testcheck.NoError(t, x.checkOrigins())
-		if warned := len(x.Notes) > 0; warned != (c.want != nil) {
-			t.Errorf("%s: got the notes %q", name, x.Notes)
-		}
-
-		x.KnownOnly = true
 		var got []string
 		if unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](x.checkOrigins()); ok {
 			got = unfamiliar.URLs

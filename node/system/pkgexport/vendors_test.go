@@ -44,6 +44,7 @@ func newTrip(t *testing.T, osRelease string, programs ...string) *trip {
 	r.vendor = httptest.NewServer(http.HandlerFunc(r.serve))
 	t.Cleanup(r.vendor.Close)
 	r.export = &Export{Request: new(exportspec.Request), Root: t.TempDir(), Has: r.has, Save: r.save, Progress: func(string) {}}
+	r.export.AllowAll = true
 
 	r.write("/etc/os-release", osRelease)
 
