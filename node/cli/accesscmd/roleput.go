@@ -38,7 +38,8 @@ Documents are pinned to their current content, including the documents that they
 After one changes, --refresh allows the new version, but not its new parameters.
 
 By default, a document's parameters can have any value, except that AWS-RunPatchBaseline
-allows no hooks or overrides. A parameter that is restricted to values must be passed.
+allows no hooks or overrides, and a parameter that is run as a command is allowed only if
+--parameter names it. A parameter that is restricted to values must be passed.
 --account without --document allows sessions and any script as that account.
 --account +personal gives each person their own account for sessions, with the groups of
 --group. To grant a group, you need that group or a root shell on the same hosts.

@@ -19,14 +19,9 @@ func CheckLinkTargets(role *fleet.AccessRole) error {
 }
 
 func escapesThroughLink(d fleet.DocumentRule) bool {
-	allowsAny := func(parameter string) bool {
-		values, allowed := d.Parameters[parameter]
-		return allowed && len(values) == 0
-	}
-
 	// Validate is a command, so a rule that allows any is not confined to its path in the first place.
-	confined := d.Name == "Fleet-File" && len(d.Parameters["Path"]) > 0 && !allowsAny("Validate")
+	confined := d.Name == "Fleet-File" && len(d.Parameters["Path"]) > 0 && !allowsAny(&d, "Validate")
 	states := d.Parameters["State"]
-	linksAndWrites := allowsAny("State") || (slices.Contains(states, "link") && slices.Contains(states, "present"))
-	return confined && allowsAny("Target") && linksAndWrites
+	linksAndWrites := allowsAny(&d, "State") || (slices.Contains(states, "link") && slices.Contains(states, "present"))
+	return confined && allowsAny(&d, "Target") && linksAndWrites
 }

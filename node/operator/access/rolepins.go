@@ -141,6 +141,7 @@ type pinning struct {
 	refresh bool                // see PinOptions
 	chosen  map[string][]string // PinOptions.Parameters, as the allowed values by name
 
+	previous fleet.DocumentRule            // doc before a refresh
 	declared map[string]document.Parameter // the parameters of all allowed versions
 	warnings []fleet.Warning
 }
@@ -154,6 +155,7 @@ func (p *pinning) warn(remedy, format string, args ...any) {
 func (p *pinning) run() error {
 	p.doc.Parameters = maps.Clone(p.doc.Parameters) // other rules may share the map
 	if p.refresh {
+		p.previous = *p.doc
 		p.doc.SHA256, p.doc.Includes = nil, nil
 	}
 	if len(p.doc.SHA256) > 0 {
@@ -177,8 +179,14 @@ func (p *pinning) addPin() error {
 		p.doc.SHA256 = append(p.doc.SHA256, fleet.Sum(content).String())
 	}
 
+	byDefault := p.doc.Parameters == nil // the role does not list its parameters
 	if err := p.setParameters(newPin); err != nil {
 		return err
+	}
+	if byDefault {
+		if err := p.narrowDefaults(versions); err != nil {
+			return err
+		}
 	}
 	dropUnusedVersions(p.doc)
 
@@ -188,6 +196,9 @@ func (p *pinning) addPin() error {
 	}
 	if len(uses.includes) > 0 {
 		p.doc.Includes = uses.includes
+	}
+	if err := p.checkRefreshedCode(uses); err != nil {
+		return err
 	}
 	p.review(uses)
 	return nil

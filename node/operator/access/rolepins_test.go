@@ -95,23 +95,19 @@ func TestPinWarnings(t *testing.T) {
 		"Documents: verified":                                   "",
 		"Documents: stored, Paths: /web/":                       "outside the rule's paths: /db/b\n",
 		"Documents: stored, Paths: '/*'":                        "",
-		"Documents: aws-runshellscript":                         "any value of commands",
+		"Documents: aws-runshellscript":                         "",
 		"Documents: AWS-RunDocument":                            "downloads or runs from any value of sourceInfo",
 		"Documents: AWS-RunPatchBaseline":                       "",
 		"Documents: AWS-RunPatchBaseline, Accounts: app":        "fail for any account but root",
 		"Documents: AWS-GatherSoftwareInventory, Accounts: app": "inventory as root",
-		"Accounts: root":                                        "any value of commands",
+		"Accounts: root":                                        "",
 
-		"Documents: job":        "any value of V to a script\n",
-		"Documents: jobs":       "allows any command in V",
-		"Documents: names":      "",
-		"Documents: item":       "allows any command in V",
-		"Documents: checked":    "allows any command in V",
-		"Documents: wrapper":    "allows any command in V",
-		"Documents: Fleet-File": "allows any command in Validate",
+		"Documents: job":   "any value of V to a script\n",
+		"Documents: names": "",
+		"Documents: {Name: item, Parameters: {V: []}}": "",
 
 		"Documents: AWS-InstallApplication":                                                 "downloads or runs from any value of parameters",
-		"Documents: AWS-InstallPowerShellModule":                                            "any value of commands",
+		"Documents: AWS-InstallPowerShellModule":                                            "downloads or runs from any value of source",
 		"Documents: {Name: AWS-InstallApplication, Parameters: {source: a}}":                "from outside the fleet",
 		"Documents: {Name: AWS-InstallApplication, Parameters: {source: a, sourceHash: b}}": "",
 	} {
@@ -122,6 +118,42 @@ func TestPinWarnings(t *testing.T) {
 		}
 		if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: got %q, %v; want %q", rule, got, err, want)
+		}
+	}
+}
+
+func TestCodeParametersAreAllowedOnlyByName(t *testing.T) {
+	for _, name := range []string{"jobs", "item", "checked", "wrapper"} {
+		if _, _, err := pin("Documents: "+name, PinOptions{}); err == nil || !strings.Contains(err.Error(), "would allow any command") {
+			t.Errorf("%s: got %v, want a refusal", name, err)
+		}
+		_, _, err := pin("Documents: "+name, PinOptions{Parameters: []string{"V"}})
+		testcheck.NoError(t, err)
+	}
+
+	for _, c := range []struct {
+		document, chosen, parameter string
+		allowed                     bool
+	}{
+		{"Fleet-File", "Path=/etc/motd", "Validate", false},
+		{"Fleet-File", "Path=/etc/motd", "Target", false},
+		{"Fleet-File", "Path=/etc/motd", "Content", true},
+		{"Fleet-File", "Path=/etc/motd Validate", "Validate", true},
+		{"Fleet-File", "Path=/srv/current State=link", "Target", true},
+		{"Fleet-DrainAndReboot", "", "Before", false},
+		{"Fleet-DrainAndReboot", "", "Health", false},
+		{"Fleet-RunShellScript", "commands=uptime", "environment", false},
+		{"Fleet-RunShellScript", "", "environment", true},
+		{"AWS-RunShellScript", "", "commands", true},
+		{"AWS-RunRemoteScript", "", "commandLine", true},
+		{"AWS-RunDocument", "", "documentParameters", true},
+		{"AWS-RunAnsiblePlaybook", "", "playbook", true},
+	} {
+		role, _, err := pin("Documents: "+c.document, PinOptions{Parameters: strings.Fields(c.chosen)})
+		testcheck.NoError(t, err)
+		testcheck.NoError(t, CheckLinkTargets(role))
+		if got := allowsAny(&role.Rules[0].Documents[0], c.parameter); got != c.allowed {
+			t.Errorf("%s with %q allows any %s: %t, want %t", c.document, c.chosen, c.parameter, got, c.allowed)
 		}
 	}
 }
@@ -139,6 +171,7 @@ func TestPinErrors(t *testing.T) {
 		{"Documents: leaf", PinOptions{Parameters: []string{"V=a", "V"}}, "with and without a value"},
 		{"Documents: {Name: leaf, " + old + "}", PinOptions{Parameters: []string{"V=a"}}, "does not pin its current version"},
 		{"Documents: {Name: leaf, Parameters: {Gone: a}, " + old + "}", PinOptions{Refresh: true}, "no longer has the parameter Gone"},
+		{"Documents: {Name: item, Parameters: {V: []}, " + old + "}", PinOptions{Refresh: true}, "would allow any command"},
 	} {
 		if _, _, err := pin(c.rule, c.o); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", c.rule, err, c.want)

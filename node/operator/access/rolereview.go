@@ -47,15 +47,11 @@ func (p *pinning) review(u *uses) {
 	const restrict = "restrict the values in the role, or with allowedValues or allowedPattern in the document"
 	name := p.doc.Name
 
-	// Do not warn about a script document that is restricted to unprivileged accounts: running
-	// arbitrary scripts is the purpose of such a rule.
-	scriptsIntended := !allowsRoot(p.rule) && slices.Contains(scriptDocuments, name)
-	if len(u.scripts) > 0 && !scriptsIntended {
-		asCode := ""
-		if len(u.commands) > 0 {
-			asCode = ", and allows any command in " + joinKeys(u.commands)
-		}
-		p.warn(restrict, "%s passes any value of %s to a script%s", name, joinKeys(u.scripts), asCode)
+	// A parameter that runs as code is unrestricted only on purpose; see rolecode.go.
+	asData := maps.Clone(u.scripts)
+	maps.DeleteFunc(asData, func(parameter string, _ bool) bool { return u.commands[parameter] })
+	if len(asData) > 0 && !allowsAnyScript(p.doc) {
+		p.warn(restrict, "%s passes any value of %s to a script", name, joinKeys(asData))
 	}
 	if len(u.sources) > 0 {
 		p.warn(restrict, "%s takes what it downloads or runs from any value of %s", name, joinKeys(u.sources))

@@ -30,5 +30,8 @@ func TestRoleThatCouldWriteThroughALink(t *testing.T) {
 		if len(r.Blocks) != 1 || r.Blocks[0].Name != "any-target" || r.Blocks[0].Remedy == "" || r.Refusal() == nil {
 			f.T.Errorf("got %+v and %v, want a refusal for only the role any-target", r.Blocks, r.Refusal())
 		}
+		if len(r.Unsafe) != 1 || r.Unsafe[0].Name != "any-command" || len(r.NotChecked) > 0 {
+			f.T.Errorf("got %+v and the gaps %v, want only the role any-command to stay unsafe", r.Unsafe, r.NotChecked)
+		}
 	})
 }

@@ -52,6 +52,7 @@ type rule struct {
 var rules = []rule{
 	{entry.Level9, checkRollingTasks},
 	{entry.Level9, checkLinkTargets},
+	{entry.Level9, checkCodeParameters},
 }
 
 // allWork is the subject of a gap that is not about one definition.
