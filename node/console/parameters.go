@@ -204,6 +204,10 @@ func putParameter(ctx context.Context, c *caller, req parameterChange) (paramete
 		return parameterChanged{}, fleet.Errorf(fleet.Conflict, "parameter %s already exists", req.Name).
 			WithHint("choose another name, or open that parameter and edit it")
 	}
+	if fleet.LooksLikeSecret.In(err) {
+		return parameterChanged{}, fleet.Errorf(fleet.Invalid, "%v", err).Because(fleet.LooksLikeSecret).
+			WithHint("choose the type SecureString, or confirm that it is not a secret")
+	}
 	if err != nil {
 		return parameterChanged{}, err
 	}

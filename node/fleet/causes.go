@@ -32,6 +32,7 @@ const (
 	MissingCapability Cause = "MissingCapability" // this host cannot do what a command needs
 	JournalTooShort   Cause = "JournalTooShort"   // a command is older than this host's journal
 	FleetTooOld       Cause = "FleetTooOld"       // the fleet's feature level is below that of the previous release
+	LooksLikeSecret   Cause = "LooksLikeSecret"   // a parameter without a type seems to contain a credential
 )
 
 // For returns c qualified with the name that it concerns, as in "BadParameter:commands".

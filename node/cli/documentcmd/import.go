@@ -32,7 +32,8 @@ columns name and value. Use - for stdin. Anything that is not imported is listed
 stderr, with the next step to take. See docs/start/migrating.md.
 
 SecureStrings are never written to the folder. --secrets encrypts them locally and
-stores them in the fleet immediately.
+stores them in the fleet immediately. A value that looks like a password, token or
+private key is left out, unless you pass --as-secret or --type String.
 
 --account converts the export of a whole AWS account, so that jobs keep their document
 versions and their next runs. It keeps your edits when you import again, and ends with
@@ -56,6 +57,7 @@ Exit codes: 0 success, 1 file error or request failed, 2 something was left out,
 			opt.Prefix.Define("prepend `PATH` to names without a path, such as those in .env files"),
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
+			opt.Type.Define("with the `TYPE` String, write values to the folder even if they look like secrets"),
 		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.AnyArgs, importFiles)
 }
@@ -69,9 +71,16 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	case c.NArg() == 0:
 		return cmdenv.Usagef("fleet import requires FILE...").WithHint("fleet import --help")
+	case opt.Type.IsSet(c) && !strings.EqualFold(opt.Type.Get(c), definition.TypeString):
+		return cmdenv.Usagef("invalid --type %q: expected String", opt.Type.Get(c)).WithHint("for secrets, use --secrets --as-secret GLOB")
 	}
 
-	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
+	im := &folder.Import{
+		Prefix:      opt.Prefix.Get(c),
+		AsSecret:    opt.AsSecret.Get(c),
+		AsString:    opt.Type.IsSet(c),
+		WithSecrets: opt.Secrets.Get(c),
+	}
 	if opt.To.Get(c) == "" && !im.WithSecrets {
 		return cmdenv.Usagef("specify the destination folder with --to").
 			WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))

@@ -61,7 +61,8 @@ Multiple NAME=VALUE pairs are set atomically. The type, description and pattern 
 kept unless you change them with a flag.
 
 Every operator can read plaintext values. --secret encrypts the value on this
-machine, and reading it requires the GetSecrets permission.
+machine, and reading it requires the GetSecrets permission. What looks like a
+password, token or private key needs either --secret or --type String.
 
 Examples:
   fleet param put /app/db/url postgres://db1/app

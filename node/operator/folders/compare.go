@@ -132,6 +132,10 @@ func (p *Plan) planItems(items []*folder.Item, have *stored) error {
 		// Adopt the details of the stored version that do not count as a difference. v is zero for a new item.
 		item = keepOwner(item, &v)
 		item = keepLineEnds(item, &v)
+		item, err := settleParameterType(item, &v)
+		if err != nil {
+			return err
+		}
 		p.Pinned = append(p.Pinned, have.pinOf(item)...)
 
 		change := Change{Type: item.Type, Name: item.Name, Pause: p.pauses[item.Key()], annotations: p.annotations[item.Key()], Item: item}

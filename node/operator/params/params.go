@@ -62,6 +62,8 @@ type PutOptions struct {
 // Put encrypts the secrets among items and stores all items. It retries if the secret key is
 // rotated meanwhile. An attribute that an item lacks is inherited from the newest version, and
 // an empty one is removed. Put leaves the resulting attributes in items.
+//
+// A new value that looks like a credential is refused, unless the parameter has an explicit type.
 func Put(ctx context.Context, api *client.Client, items []client.Change, opts PutOptions) ([]definitions.PutResult, error) {
 	const withContents = false
 	newest, err := definitions.Newest(ctx, api, definition.Parameter, withContents, definitions.ChangedNames(items)...)
@@ -76,6 +78,9 @@ func Put(ctx context.Context, api *client.Client, items []client.Change, opts Pu
 				WithHint("use fleet param put %s --secret, which prompts for the value or reads it from stdin or --file FILE", i.Name)
 		}
 		items[n].Attributes = merged
+		if err := SettleType(&items[n], new(newest[i.Name])); err != nil {
+			return nil, err
+		}
 	}
 
 	// Version 0 means "must not exist". A deleted parameter meets that condition, but its deletion is
@@ -113,10 +118,7 @@ func inherit(old, given map[string]string) map[string]string {
 	merged := map[string]string{}
 	maps.Copy(merged, old)
 	maps.Copy(merged, given)
-	maps.DeleteFunc(merged, func(key, value string) bool {
-		defaultType := key == definition.ParameterType && value == definition.TypeString
-		return value == "" || defaultType
-	})
+	maps.DeleteFunc(merged, func(_, value string) bool { return value == "" })
 	return merged
 }
 

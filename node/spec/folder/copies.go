@@ -65,10 +65,20 @@ func (im *Import) markCopies() {
 	}
 }
 
-// markCopiesOf marks the copies of one secret, and the copies of those. It skips the values in
-// seen, and adds those that it visits.
 func (im *Import) markCopiesOf(secretName string, seen map[any]bool) {
-	queue := []any{secretName}
+	for _, item := range im.copiesOf(secretName, seen) {
+		if !item.secret {
+			item.secret = true
+			im.warn("to keep it in the folder, remove the reference or alias from the input",
+				"%s: %s contains the secret %s, so it is a secret too", item.source, item.Name, secretName)
+		}
+	}
+}
+
+// copiesOf returns a parameter, its copies, and the copies of those. It skips the values in seen, and
+// adds those that it visits.
+func (im *Import) copiesOf(original string, seen map[any]bool) (found []*imported) {
+	queue := []any{original}
 	for len(queue) > 0 {
 		next := queue[0]
 		queue = queue[1:]
@@ -80,10 +90,9 @@ func (im *Import) markCopiesOf(secretName string, seen map[any]bool) {
 
 		name, _ := next.(string) // empty for a scalarID
 		parameter := Item{Type: Parameter, Name: name}
-		if item := im.items[parameter.Key()]; item != nil && !item.secret {
-			item.secret = true
-			im.warn("to keep it in the folder, remove the reference or alias from the input",
-				"%s: %s contains the secret %s, so it is a secret too", item.source, item.Name, secretName)
+		if item := im.items[parameter.Key()]; item != nil {
+			found = append(found, item)
 		}
 	}
+	return found
 }

@@ -42,7 +42,7 @@ const (
 
 // Attributes of a parameter.
 const (
-	AttributeType        = "Type" // StringList; absent for a String
+	AttributeType        = "Type" // StringList; absent for a String, unless it looks like a credential
 	AttributeDescription = "Description"
 	AttributePattern     = "AllowedPattern"
 )

@@ -19,6 +19,9 @@ type Import struct {
 	Prefix   string   // prepended to names without a leading slash, such as /app
 	AsSecret []string // path.Match patterns; a parameter whose name or last path element matches is a SecureString
 
+	// AsString imports the other parameters that look like credentials as Strings, instead of leaving them out.
+	AsString bool
+
 	// Existing are the definitions in the target folder. They supply what the
 	// files do not state, such as descriptions and patterns.
 	Existing []*Item
@@ -79,6 +82,8 @@ func (im *Import) Items() []*Item {
 		existing[item.Key()] = item
 	}
 
+	im.withholdCredentials(existing)
+
 	var items []*Item
 	var secrets []*imported
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
@@ -94,6 +99,7 @@ func (im *Import) Items() []*Item {
 		}
 
 		switch {
+		case n.withheld: // already noted
 		case n.Type == fleet.WindowType && n.fromAWS && LosesTasks(existing[key], &n.Item):
 			im.skip("edit that file, or delete it and import again",
 				"%s: the window %s, which would lose its tasks in %s", n.source, n.Name, existing[key].File)
@@ -191,20 +197,5 @@ func (im *Import) collectSecrets(secrets []*imported) {
 			im.skip("export again with --with-decryption; if the ciphertext is the value, use: fleet param put NAME --secret",
 				"%s: the value of %s is KMS ciphertext", n.source, n.Name)
 		}
-	}
-}
-
-// WarnOfCredentials adds a warning for each of items that seems to hold a credential.
-func (im *Import) WarnOfCredentials(items []*Item) {
-	for _, item := range items {
-		kind := credentialKind(item)
-		if kind == "" {
-			continue
-		}
-		next := "before you commit or apply the folder, import again with --secrets --as-secret NAME, which moves the value into the fleet, encrypted"
-		if item.Type != Parameter {
-			next = `before you commit the folder, store it with "fleet param put NAME --secret" and refer to it as {{ssm:NAME}}`
-		}
-		im.warn(next, "%s seems to contain %s, and the folder holds it in plaintext", item.Name, kind)
 	}
 }

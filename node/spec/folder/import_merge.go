@@ -24,6 +24,7 @@ type imported struct {
 	onlyListed      bool   // no file has the content, so any Content is the folder's
 	hasType         bool   // the source states the parameter's type
 	secret          bool
+	withheld        bool // it seems to contain a credential, and is left out
 	fromAWS         bool
 }
 

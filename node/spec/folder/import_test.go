@@ -212,11 +212,26 @@ func TestCredentialKind(t *testing.T) {
 
 		"/DB_PASSWORD_FILE=/run/x": false, "/TOKEN_TTL=60": false, "/REQUIRE_PASSWORD=true": false, "/bypass=x": false, "/cache/key=x": false,
 		"/url=postgres://app@db1:5432/app": false, "/tls=-----BEGIN CERTIFICATE-----": false,
+		"/app/password-min-length=12": false, "/app/token-url=https://id.example.com/token": false, "/tls/private_key=/etc/ssl/app.key": false,
+		"/kim/ssh_key=ssh-ed25519 AAAAC3 kim@desk": false, "/url=postgres://app:${PASSWORD}@db1": false, "/url=postgres://app:$x1@db1": true,
 	} {
 		name, value, _ := strings.Cut(text, "=")
 		if got := credentialKind(&Item{Type: Parameter, Name: name, Content: []byte(value)}); (got != "") != want {
 			t.Errorf("%s: got %q, want a warning: %v", text, got, want)
 		}
+	}
+}
+
+func TestImportWithholdsCredentialsAndTheirCopies(t *testing.T) {
+	for _, withSecrets := range []bool{false, true} {
+		im := &Import{Prefix: "/a", WithSecrets: withSecrets}
+		im.File("prod.env", []byte("PORT=80\nDB_PASSWORD=hunter2\nLOGIN=app/${DB_PASSWORD}\n"))
+		im.File("aws.json", []byte(`{"Parameters": [{"Name": "/a/token", "Type": "String", "Value": "hunter2"}]}`))
+
+		if items := im.Items(); len(items) != 1 || items[0].Name != "/a/PORT" || len(im.Secrets) != 0 {
+			t.Errorf("got the items %v and the secrets %v, want only /a/PORT", items, im.Secrets)
+		}
+		wantNotes(t, im.Left, "/a/DB_PASSWORD seems to contain", "/a/LOGIN contains /a/DB_PASSWORD", "/a/token seems to contain")
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 const (
 	kindParameters = "parameters"
+	plainString    = "String"
 	stringList     = "StringList"
 	secureString   = "SecureString"
 )
@@ -70,6 +71,7 @@ func parseParameters(tree *value) ([]*Item, error) {
 func parseParameter(name string, v *value) (*Item, error) {
 	item := &Item{Type: Parameter, Name: name, Line: int(v.Line)}
 	content := v
+	isString := false
 	if v.Kind == datafile.Map {
 		content = nil
 		for _, p := range v.Pairs {
@@ -80,7 +82,9 @@ func parseParameter(name string, v *value) (*Item, error) {
 				switch {
 				case strings.EqualFold(textOf(p.Value), stringList):
 					item.set(AttributeType, stringList)
-				case !strings.EqualFold(textOf(p.Value), "String"):
+				case strings.EqualFold(textOf(p.Value), plainString):
+					isString = true
+				default:
 					return nil, fmt.Errorf("invalid type %.40q: expected String or StringList", textOf(p.Value))
 				}
 			case "description":
@@ -100,10 +104,14 @@ func parseParameter(name string, v *value) (*Item, error) {
 	if err != nil {
 		return nil, err
 	}
-	if content.Kind == datafile.List {
-		item.set(AttributeType, stringList)
-	}
 	item.Content = []byte(text)
+
+	switch {
+	case content.Kind == datafile.List:
+		item.set(AttributeType, stringList)
+	case isString && credentialKind(item) != "": // for any other value, it is the default
+		item.set(AttributeType, plainString)
+	}
 	return item, nil
 }
 

@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"encoding/base64"
 	"regexp"
-	"slices"
 	"strings"
 	"sync"
 )
 
 // This file recognizes credentials and ciphertext by their shape. A folder is plain text that users
-// commit, so an import warns before a credential ends up there. It also must not mistake a value that
-// is still encrypted for the real one.
+// commit, and every viewer can read a plaintext parameter, so a credential goes into either only with
+// the explicit type String. An import also must not mistake a value that is still encrypted for the
+// real one.
 
 func lazyRegexp(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
@@ -26,7 +26,11 @@ var (
 
 	// embeddedPassword matches a password in a URL, a connection string or JSON, as in
 	// postgres://app:hunter2@db1, Pwd=hunter2 or "secret": "hunter2". It does not match password=$VAR.
-	embeddedPassword = lazyRegexp(`(?i)://[^\s/:@]*:[^\s/@]+@|(password|passwd|pwd|secret)("\s*:\s*"|=)[^\s;&"$]`)
+	embeddedPassword = lazyRegexp(`(?i)://[^\s/:@]*:([^\s/@${]|\$[^\s/@{])[^\s/@]*@|(password|passwd|pwd|secret)("\s*:\s*"|=)[^\s;&"$]`)
+
+	// harmlessValue matches what is not a credential, whatever its name: a switch, as in
+	// require_password=true, the path of a file, or a public SSH key.
+	harmlessValue = lazyRegexp(`(?i)^(true|false|yes|no|on|off|0|1|/(etc|home|opt|run|srv|var)/\S+|(ssh-|ecdsa-)\S+ AAAA.*)$`)
 
 	camelCase = lazyRegexp(`([a-z0-9])([A-Z])`)
 
@@ -38,7 +42,12 @@ var (
 		`(_?\d+|_(prod|production|staging|dev|test|old|new|value|b64|base64|hash))*$`)
 )
 
-// credentialKind returns what kind of credential an item seems to hold, or "".
+// CredentialKind returns what kind of credential a named value seems to be, such as "a password", or "".
+func CredentialKind(name string, value []byte) string {
+	return credentialKind(&Item{Type: Parameter, Name: name, Content: value})
+}
+
+// credentialKind is CredentialKind for an item of any type.
 func credentialKind(item *Item) string {
 	switch {
 	case privateKey().Match(item.Content):
@@ -55,9 +64,7 @@ func credentialKind(item *Item) string {
 	name := strings.ToLower(camelCase().ReplaceAllString(item.Name, "${1}_$2"))
 	name = strings.NewReplacer("/", "_", "-", "_", ".", "_").Replace(name)
 
-	// A setting such as require_password=true is not a credential, despite its name.
-	isSwitch := slices.Contains([]string{"true", "false", "yes", "no", "on", "off", "0", "1"}, strings.ToLower(string(item.Content)))
-	if credentialName().MatchString(name) && !isSwitch {
+	if credentialName().MatchString(name) && !harmlessValue().Match(item.Content) {
 		return "a password or key"
 	}
 	return ""

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { ParameterChanged, ParameterVersion } from "../../../api.gen";
 import { useAction } from "../../api/hooks";
-import { Confirm, Field } from "../../ui/forms";
+import { Check, Confirm, Field } from "../../ui/forms";
 import { Command, Output } from "../../ui/Page";
 import { Notice } from "../../ui/states";
 import { operand } from "../../ui/text";
@@ -34,6 +34,7 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
     Pattern: old?.Pattern ?? "",
     Value: old?.Value ?? "",
   });
+  const [notSecret, setNotSecret] = useState(false);
   const put = useAction("parameters.put");
 
   const field = (name: "Name" | "Type" | "Description" | "Pattern" | "Value") => ({
@@ -42,11 +43,15 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
   });
   const name = form.Name.trim();
   const secret = form.Type === secretType;
+  // String is preselected, so it is sent only once the user has confirmed it. Without a type, passwords are refused.
+  const isString = form.Type === "String";
+  const statedType = isString && !notSecret ? "" : form.Type;
+  const needsConfirmation = isString && (notSecret || put.problem?.code === "LooksLikeSecret");
 
   const save = async () => {
     // The form never has a secret's current value, so an empty field keeps it.
     const keepsValue = old?.Secret && !form.Value;
-    const result = await put.run({ ...form, Name: name, Value: keepsValue ? null : form.Value });
+    const result = await put.run({ ...form, Name: name, Type: statedType, Value: keepsValue ? null : form.Value });
     if (result) {
       onSaved(result);
     } else {
@@ -67,9 +72,10 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
     const before = old?.[key] ?? "";
     return form[key] === before ? [] : [flag, form[key]];
   };
+  const typeFlag = statedType || old?.Type === "StringList" ? ["--type", form.Type] : [];
   const command = [
     ["param", "put", operand(name || "NAME")],
-    secret ? "--secret" : ["--type", form.Type],
+    secret ? "--secret" : typeFlag,
     ["--raw", "--file", "FILE"],
     flagIfChanged("--description", "Description"),
     flagIfChanged("--pattern", "Pattern"),
@@ -92,6 +98,7 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
         />
       )}
       <ValueField {...field("Value")} secret={secret} optional={!!old?.Secret} />
+      {needsConfirmation && <Check label="This is not a secret" checked={notSecret} onChange={setNotSecret} />}
       <div class="fields">
         <Field label="Description" {...field("Description")} />
         <Field label="Allowed pattern" {...field("Pattern")} placeholder="A regular expression" />
