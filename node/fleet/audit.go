@@ -8,7 +8,7 @@ type AuditKind string
 // Kinds of lines.
 const (
 	AuditChange  AuditKind = "change"  // someone changed the fleet or sent a command
-	AuditSession AuditKind = "session" // a session was requested or ended
+	AuditSession AuditKind = "session" // a session was requested, ran a command, or ended
 	AuditRead    AuditKind = "read"    // someone read secrets, a backup or a recording
 	AuditDenial  AuditKind = "denial"
 	AuditEvent   AuditKind = "event" // a result, or something that voters observed
@@ -43,6 +43,9 @@ const (
 	ActionStartGroupUse = "StartGroupUse"
 	ActionEndGroupUse   = "EndGroupUse"
 
+	// The client of a session asked for a command, as "fleet exec" does. Hosts report these.
+	ActionSessionCommand = "SessionCommand"
+
 	ActionPatchReport    = "PatchReport"
 	ActionWindowUpcoming = "WindowUpcoming"
 
@@ -76,6 +79,12 @@ const (
 
 // DetailJobs is set if a line about the use of groups concerns background jobs, not an open session.
 const DetailJobs = "BackgroundJobs"
+
+// A line of ActionSessionCommand has one of these keys.
+const (
+	DetailCommandLine = "CommandLine"
+	DetailOmitted     = "Omitted" // how many commands of the session have no line
+)
 
 // RootOperator stands for the root key where an operator's name is expected.
 const RootOperator = "(root-key)"

@@ -38,9 +38,9 @@ const AgentCrashed = "agent-crashed"
 const (
 	spoolVersion  = 1
 	summarySuffix = ".summary"
-	maxSpoolEntry = 32 << 10 // bytes
-	maxSpooled    = 1000     // summaries
-	maxSpoolBytes = 64 << 20 // total size of spooled recordings
+	maxSpoolEntry = 32<<10 + maxWaitingCommands // bytes
+	maxSpooled    = 1000                        // summaries
+	maxSpoolBytes = 64 << 20                    // total size of spooled recordings
 
 	reportDelay = 200 * time.Millisecond // shorter sessions are reported only once
 	reportRetry = 5 * time.Second
@@ -65,6 +65,8 @@ type Spool struct {
 	disk    sync.Mutex // also guards the files; taken before mu
 	mu      sync.Mutex
 	entries map[fleet.CommandID]spooled
+
+	flushing map[fleet.CommandID]chan struct{} // closed when that Flush ends; guarded by mu
 }
 
 // OpenSpool loads the entries that were spooled in dir before the agent restarted. send
@@ -77,6 +79,8 @@ func OpenSpool(dir string, send func(context.Context, *rpc.SessionReport) error,
 		log:     log,
 		wake:    make(chan struct{}, 1),
 		entries: map[fleet.CommandID]spooled{},
+
+		flushing: map[fleet.CommandID]chan struct{}{},
 	}
 
 	files, err := os.ReadDir(dir)

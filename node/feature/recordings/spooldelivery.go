@@ -55,6 +55,11 @@ func (s *Spool) flushAll(ctx context.Context) bool {
 // Flush makes one attempt to send a session's undelivered data to the voters, and reports
 // whether it succeeded. Run retries after a failure.
 func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
+	if !s.beginFlush(ctx, id) {
+		return false
+	}
+	defer s.endFlush(id)
+
 	s.mu.Lock()
 	e, ok := s.entries[id]
 	s.mu.Unlock()
@@ -70,6 +75,35 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	return err == nil
 }
 
+// beginFlush waits until no other Flush sends the session, because two voters would both audit its
+// commands. It returns false if ctx ends first.
+func (s *Spool) beginFlush(ctx context.Context, id fleet.CommandID) bool {
+	for {
+		s.mu.Lock()
+		other, busy := s.flushing[id]
+		if !busy {
+			s.flushing[id] = make(chan struct{})
+		}
+		s.mu.Unlock()
+		if !busy {
+			return true
+		}
+
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (s *Spool) endFlush(id fleet.CommandID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.flushing[id])
+	delete(s.flushing, id)
+}
+
 // recordDelivery updates or removes a session's entry after an attempt to deliver it. attempt is the
 // copy of the entry in which deliver noted its progress, and err is the result of deliver.
 func (s *Spool) recordDelivery(id fleet.CommandID, attempt *spooled, err error) {
@@ -80,6 +114,10 @@ func (s *Spool) recordDelivery(id fleet.CommandID, attempt *spooled, err error) 
 	current, ok := s.entries[id]
 	if !ok {
 		return
+	}
+
+	if current.Commands.dropDelivered(attempt.sentCommand) {
+		current.unsaved = true
 	}
 
 	summary := &attempt.Report.Summary
@@ -131,15 +169,19 @@ func (s *Spool) deliver(ctx context.Context, e *spooled) error {
 	return s.deliverRecording(ctx, e)
 }
 
-// deliverSummary sends the summary, unless the voters already have it at its present stage.
+// deliverSummary sends the summary with the waiting commands, unless the voters already have both.
 func (s *Spool) deliverSummary(ctx context.Context, e *spooled) error {
 	report := e.Report
-	if e.sent >= stage(&report.Summary) {
+	report.Commands = e.Commands.Waiting
+	report.OmittedCommands = e.Commands.Omitted
+	if e.sent >= stage(&report.Summary) && len(report.Commands) == 0 {
 		return nil
 	}
 	if err := s.send(ctx, &report); err != nil {
 		return err
 	}
+
+	e.sentCommand = e.Commands.Started
 	e.sent = stage(&report.Summary)
 	return nil
 }

@@ -20,6 +20,9 @@ type spooled struct {
 	Version  int               `msgpack:"v"`
 	Report   rpc.SessionReport `msgpack:"r"`
 	Reported int64             `msgpack:"t,omitempty"` // Unix seconds at which the last report was delivered
+	Commands spooledCommands   `msgpack:"c"`
+
+	sentCommand int // the number of the last command that this attempt has delivered
 
 	sent    int   // the stage of the summary that voters have, or 0 if they have none
 	offset  int64 // how much of the recording voters have

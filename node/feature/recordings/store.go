@@ -53,6 +53,9 @@ type Store struct {
 
 	groupUses *quota.Limiter[fleet.NodeID]
 
+	commands        *quota.Limiter[fleet.NodeID]
+	commandProgress commandProgress
+
 	mu   sync.Mutex                 // held while a file is written; guards last
 	last map[fleet.CommandID]uint32 // next chunk number of each recently written session
 }
@@ -66,6 +69,7 @@ func NewStore(h Host) *Store {
 		last:  map[fleet.CommandID]uint32{},
 
 		groupUses: quota.New[fleet.NodeID](groupUseRate, maxReportingHosts),
+		commands:  quota.New[fleet.NodeID](commandRate, maxReportingHosts),
 	}
 }
 

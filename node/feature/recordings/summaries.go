@@ -41,7 +41,15 @@ func (k *Store) handleReportSession(ctx context.Context, peer identity.Peer, req
 	if err := k.acceptFromHost(ctx, req); err != nil {
 		return nil, err
 	}
-	return &rpc.Empty{}, replicate(ctx, k.host, rpc.MethodCopySession, req)
+
+	copied := *req
+	copied.Commands = nil
+	if err := replicate(ctx, k.host, rpc.MethodCopySession, &copied); err != nil {
+		return nil, err
+	}
+
+	// This comes last, because after an error the host sends the commands to another voter.
+	return &rpc.Empty{}, k.auditCommands(req)
 }
 
 func (k *Store) handleCopySession(_ context.Context, req *rpc.SessionReport) (*rpc.Empty, error) {

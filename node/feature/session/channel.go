@@ -178,7 +178,7 @@ func (c *channel) handleRequest(r *ssh.Request) bool {
 		if ssh.Unmarshal(r.Payload, &e) != nil {
 			return false
 		}
-		return c.trySetCommand(&command{event: "exec " + e.Command, Command: c.shellCommand(e.Command)})
+		return c.trySetCommand(&command{event: "exec " + e.Command, line: e.Command, Command: c.shellCommand(e.Command)})
 
 	case "subsystem":
 		var n nameRequest

@@ -43,6 +43,7 @@ const exitSession = 255
 type command struct {
 	login.Command
 	event string // its line in the session's record
+	line  string // the command line of an exec request
 	files *files // watches SFTP; nil otherwise
 
 	process *login.Process
@@ -82,6 +83,9 @@ func (c *channel) spawn() error {
 	cmd := c.command
 	if err := c.s.recordEvent(cmd.event); err != nil {
 		return err
+	}
+	if cmd.line != "" && c.s.Command != nil {
+		c.s.Command(cmd.line)
 	}
 
 	cmd.Home = cmp.Or(c.s.Account.Home, "/")

@@ -77,6 +77,9 @@ type Config struct {
 	// Event gets one short line for each command, file and forwarded address.
 	Event func(line string)
 
+	// Command gets each command line that the client asks for, before it starts. It may be nil.
+	Command func(line string)
+
 	// Closing Dismissed warns the user, and hangs up after dismissGrace. It may be nil.
 	Dismissed <-chan struct{}
 

@@ -73,6 +73,7 @@ func (r *record) config() session.Config {
 		HostKey: p.key(),
 		Logger:  p.host.Log("sessions"),
 		Ended:   r.setResult,
+		Command: func(line string) { p.spool().AddCommand(s.CommandId, line, time.Since(r.began)) },
 		Title:   strings.TrimSuffix(fmt.Sprintf("%s as %s: %s", p.host.Name(), s.User, s.Reason), ": "),
 
 		RemoteForwarding: p.policy.RemoteForwarding,

@@ -39,14 +39,17 @@ func New[K comparable](rate Rate, maxBuckets int) *Limiter[K] {
 
 // Take consumes one of the identity's tokens and returns 0. If none is available, it consumes
 // nothing and returns the time to wait.
-func (l *Limiter[K]) Take(id K, now time.Time) time.Duration {
+func (l *Limiter[K]) Take(id K, now time.Time) time.Duration { return l.TakeN(id, 1, now) }
+
+// TakeN is like Take for n tokens, which must not exceed the burst.
+func (l *Limiter[K]) TakeN(id K, n int, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b, known := l.buckets[id]
 	if !known && len(l.buckets) >= l.maxBuckets && !l.evictFullLocked(now) {
-		return l.take(&l.overflow, now)
+		return l.take(&l.overflow, n, now)
 	}
-	wait := l.take(&b, now)
+	wait := l.take(&b, n, now)
 	l.buckets[id] = b
 	return wait
 }
@@ -58,13 +61,13 @@ func (l *Limiter[K]) Known() int {
 	return len(l.buckets)
 }
 
-func (l *Limiter[K]) take(b *bucket, now time.Time) time.Duration {
+func (l *Limiter[K]) take(b *bucket, n int, now time.Time) time.Duration {
 	b.refill(l.rate, now)
-	if missing := b.spent + 1 - float64(l.rate.Burst); missing > 0 {
+	if missing := b.spent + float64(n) - float64(l.rate.Burst); missing > 0 {
 		wait := time.Duration(missing / l.rate.PerSecond * float64(time.Second))
 		return max(wait, 1) // 0 would mean success
 	}
-	b.spent++
+	b.spent += float64(n)
 	return 0
 }
 

@@ -113,12 +113,34 @@ type SessionReport struct {
 
 	N      uint32 `msgpack:"n,omitempty"`
 	Sealed []byte `msgpack:"s,omitempty"`
+
+	// These are for the audit trail. Voters of release 0.6.0 ignore them.
+	Commands        []SessionCommand `msgpack:"c,omitempty"` // those that no voter has confirmed, oldest first
+	OmittedCommands int              `msgpack:"o,omitempty"` // how many were over a limit
+}
+
+// Limits of the commands that are audited for one session.
+const (
+	MaxSessionCommands = 1000
+	MaxSessionCommand  = 4 << 10 // bytes
+)
+
+// SessionCommand is a command that the client of a session asked for.
+type SessionCommand struct {
+	Number int           `msgpack:"n"` // counts the commands of the session from 1
+	Line   string        `msgpack:"l"`
+	After  time.Duration `msgpack:"a,omitempty"` // since the session began
 }
 
 // Validate checks the summary and the sizes.
 func (r *SessionReport) Validate() error {
 	if err := r.Summary.Validate(); err != nil {
 		return err
+	}
+	for _, c := range r.Commands {
+		if c.Number < 1 || c.Number > MaxSessionCommands || len(c.Line) > MaxSessionCommand || c.After < 0 {
+			return fleet.Errorf(fleet.Invalid, "a command of the session has an invalid number, size or time")
+		}
 	}
 	return checkSizes(size{"signature", len(r.Signature), ed25519.SignatureSize}, size{"piece", len(r.Sealed), maxRecordingBytes})
 }

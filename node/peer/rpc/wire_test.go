@@ -86,6 +86,10 @@ func samples() []any {
 		&GroupUseReport{Uses: []GroupUse{
 			{Session: command, Signer: heldSudo.Signer, Jobs: true, From: heldSudo, Ended: true, Ago: time.Minute},
 		}},
+		&SessionReport{
+			Summary:  fleet.SessionSummary{CommandId: command},
+			Commands: []SessionCommand{{Number: 2, Line: "uptime", After: time.Second}}, OmittedCommands: 1,
+		},
 		&MeetRequest{At: nodeA, Token: [16]byte{1, 15: 16}},
 		&MeetRequest{At: nodeA, Source: "192.0.2.7:50000"},
 		&SessionReport{Binding: [32]byte{1}, Signature: []byte("signature"), N: 3, Sealed: []byte("sealed"), Summary: fleet.SessionSummary{
