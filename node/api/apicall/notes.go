@@ -151,6 +151,7 @@ func (c *Call) NoteFailure(err error) {
 	a := c.Activity(c.Outcome)
 	if denied {
 		a.Kind = fleet.AuditDenial
+		c.addDeniedHosts(&a)
 	}
 	a.Detail["Error"] = ErrorCode(err)
 	c.AddNote(a)

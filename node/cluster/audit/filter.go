@@ -112,8 +112,13 @@ func matchesHost(r *fleet.AuditRecord, host string) bool {
 		}
 	}
 
-	// A denied request has its hosts in Target, as they were typed.
-	return r.Kind == fleet.AuditDenial && auditformat.HasTarget(r.Target, host)
+	if r.Kind != fleet.AuditDenial {
+		return false
+	}
+
+	// A denial can be about a host that is not in the fleet: one that was mistyped, or that tried to join.
+	claimed := strings.EqualFold(r.Detail["ClaimedName"], host) || strings.EqualFold(r.Detail["InstanceId"], host)
+	return (claimed && host != "") || auditformat.HasTarget(r.Target, host)
 }
 
 // requireAnyOf adds the condition that at least one of the values matches. Only lines that contain a

@@ -33,7 +33,7 @@ func TestSearchFilters(t *testing.T) {
 		{Kind: fleet.AuditEvent, Action: fleet.ActionHostResult, Operator: "alice", Outcome: "Failed", Target: command, Hosts: web1},
 		{Kind: fleet.AuditEvent, Action: fleet.ActionEndCommand, Operator: "alice", Outcome: "Failed", Target: command},
 		{Kind: fleet.AuditRead, Action: "GetSecrets", Operator: "ci", Parent: "alice", Address: "10.0.0.11:50", Target: "/app/db /other"},
-		{Kind: fleet.AuditDenial, Action: "SendCommand", Operator: "alice2", Address: "[2001:db8::1]:50", Target: "/application web10", Detail: map[string]string{"Reason": "alice"}},
+		{Kind: fleet.AuditDenial, Action: "SendCommand", Operator: "alice2", Address: "[2001:db8::1]:50", Target: "/application web10", Detail: map[string]string{"Reason": "alice", "ClaimedName": "joiner"}},
 	} {
 		trail.add(a)
 	}
@@ -50,6 +50,7 @@ func TestSearchFilters(t *testing.T) {
 		{req{Kinds: []string{"event"}, Outcomes: []string{"failed"}, Limit: 1}, "[3]"},
 		{req{Hosts: []string{"web1"}}, "[1 2]"},
 		{req{Hosts: []string{"new-name", "web10"}}, "[1 2 5]"},
+		{req{Hosts: []string{"Joiner"}}, "[5]"},
 		{req{Targets: []string{command[:8]}}, "[1 2 3]"},
 		{req{Targets: []string{"/app"}}, "[4]"},
 		{req{Addresses: []string{"10.0.0.1", "2001:DB8:0::1"}}, "[1 5]"},

@@ -176,8 +176,8 @@ func (a *Access) allowedAccounts(r policy.Request) (allowed []string) {
 }
 
 // require is like Check, but for an actual attempt: it reports a denial to a voter, which
-// confirms and records it.
-func (a *Access) require(ctx context.Context, api *client.Client, r policy.Request, n *fleet.NodeView) error {
+// confirms and records it. The record names n, and the hosts in asked.
+func (a *Access) require(ctx context.Context, api *client.Client, r policy.Request, n *fleet.NodeView, asked client.AttemptedHosts) error {
 	err := a.Check(r, n)
 	if err == nil {
 		return nil
@@ -201,7 +201,7 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 	if n != nil {
 		req.Host = string(n.InstanceId)
 	}
-	_ = api.ReportAttempt(ctx, req) // ignore the voter's denial, because the local error has a better hint
+	_ = api.ReportAttemptOn(ctx, req, asked) // ignore the voter's denial, because the local error has a better hint
 	return err
 }
 
@@ -233,7 +233,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 	}
 
 	a := s.access
-	if err := a.require(ctx, api, r, nil); err != nil {
+	if err := a.require(ctx, api, r, nil, client.AttemptedHosts{Sets: Names(s.Nodes)}); err != nil {
 		return err
 	}
 	s.operation = r.Operation
@@ -246,7 +246,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		case a.may.Allows(on):
 			kept = append(kept, n)
 		case s.explicit[n.InstanceId]: // the user named this host, so fail instead of skipping it
-			return a.require(ctx, api, r, &n)
+			return a.require(ctx, api, r, &n, client.AttemptedHosts{})
 		default:
 			skipped = append(skipped, n)
 		}
@@ -256,7 +256,7 @@ func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.R
 		return nil
 	}
 	if len(kept) == 0 {
-		return a.require(ctx, api, r, &skipped[0])
+		return a.require(ctx, api, r, &skipped[0], client.AttemptedHosts{Sets: Names(skipped)})
 	}
 
 	s.Nodes = kept

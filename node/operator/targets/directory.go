@@ -134,7 +134,7 @@ func Expand(ctx context.Context, api *client.Client, option string, sets []strin
 	}
 	if len(requests) > 0 {
 		d.operation = requests[0].Operation
-		if err := d.access.require(ctx, api, requests[0], nil); err != nil {
+		if err := d.access.require(ctx, api, requests[0], nil, client.AttemptedHosts{Sets: sets}); err != nil {
 			return nil, err
 		}
 	}

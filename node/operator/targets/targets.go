@@ -94,7 +94,11 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 		return nil, err
 	}
 	sel.For.Operation = cmp.Or(sel.For.Operation, policy.ReadHosts)
-	if err := access.require(ctx, api, sel.For, nil); err != nil {
+	asked := client.AttemptedHosts{Sets: sel.Sets, Labels: sel.Labels}
+	if sel.All {
+		asked.Sets = []string{"*"}
+	}
+	if err := access.require(ctx, api, sel.For, nil, asked); err != nil {
 		return nil, err
 	}
 
