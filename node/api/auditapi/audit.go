@@ -20,6 +20,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/clusterview"
+	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -79,6 +80,14 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 		return nil, err
 	}
 
+	unsealed, err := h.findUnsealed(ctx, lines)
+	if err != nil {
+		return nil, err
+	}
+	if err := unsealed.authorize(c, store); err != nil {
+		return nil, err
+	}
+
 	point, err := trail.Checkpoint(ctx, store.Fleet().ID, head, lines, gaps)
 	if err != nil {
 		return nil, err
@@ -99,7 +108,7 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 	}
 
 	// Record the export before any of it is sent.
-	c.AddNote(fleet.Activity{
+	read := fleet.Activity{
 		Kind:     fleet.AuditRead,
 		Action:   c.Op.Name,
 		Outcome:  fleet.OutcomeSuccess,
@@ -107,7 +116,11 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 		Parent:   c.Caller.Parent,
 		Address:  c.Request.RemoteAddr,
 		Target:   lines.String(),
-	})
+	}
+	c.AddNote(read)
+	for _, secretRead := range audit.SecretReads(read, unsealed.secrets()) {
+		c.AddNote(secretRead)
+	}
 
 	if err := send(checkpointLine); err != nil {
 		return nil, err

@@ -107,7 +107,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 			break
 		}
 
-		view := ssmview.Command(cmd)
+		view := viewForCaller(c, cmd, singleCommand)
 		view.Person = string(store.CommandPerson(cmd))
 		addModeParameters(&view, cmd)
 		if archiveErr != nil {

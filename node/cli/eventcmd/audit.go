@@ -45,7 +45,8 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 				Name: "export", ArgsUsage: "[FILE]", Usage: "write a signed copy of the audit trail",
 				Description: `Write every line of a period to FILE, which must not exist, or to stdout. The first
 line is a checkpoint signed by the voters, so "fleet audit verify FILE" works offline.
-This requires Read without limits, and is itself recorded.
+This requires Read without limits, and is itself recorded. A period with input that
+"fleet audit ls" redacts also requires GetSecrets without limits.
 
 An export cannot be filtered, because each line holds the hash of the one before it.
 For a selection, use "fleet audit ls -o json".

@@ -177,7 +177,7 @@ func auditLsNotes(env *cmdenv.Env, req *fleet.ListAuditRequest, found *fleet.Lis
 		env.Say("no lines match")
 	}
 	if listed == 0 && req.Text != "" {
-		env.Say("the trail omits what runs in sessions, and the scheduled runs of associations; see: fleet session ls, fleet state history")
+		env.Say("the trail omits what is typed in shells, and the scheduled runs of associations; see: fleet session ls, fleet state history")
 	}
 	if found.Oldest != "" {
 		env.Say(fmt.Sprintf("the audit trail on %s starts at %s", found.Voter, audit.Date(found.Oldest)))

@@ -105,6 +105,8 @@ func (l *linkCheck) fail(seq uint64) {
 
 // Search calls each for the lines up to head that match a request, oldest first. It holds one
 // segment in memory. hostIDs resolves a current host name to IDs.
+//
+// Lines are redacted before they are matched, so that a search cannot confirm a guess of their input.
 func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head state.Audit, hostIDs func(name string) []fleet.NodeID,
 	each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	f, err := newFilter(req, hostIDs)
@@ -147,6 +149,7 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 			links.fail(seq)
 		}
 
+		line, _ = auditformat.Redact(line)
 		matches, err := f.match(line)
 		if err != nil {
 			links.fail(seq)
@@ -174,6 +177,7 @@ func (s *Store) findLastMatches(ctx context.Context, r fleet.AuditRange, f *filt
 		to := min(r.Last, FirstLine(k+1)-1)
 		var found []uint64
 		err := s.Read(ctx, from, to, func(seq uint64, line []byte) error {
+			line, _ = auditformat.Redact(line)
 			if ok, _ := f.match(line); ok { // Search reports damage
 				found = append(found, seq)
 			}

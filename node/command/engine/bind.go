@@ -27,6 +27,10 @@ type bound struct {
 	installs bool           // the task installs patches
 	need     policy.Request // the permission that the owner needs on each host
 	secrets  []string       // the names of the secret parameters that it refers to
+
+	// unsealed is set if the task's variables may be secrets, as in a rollout from an older client. Readers
+	// can see those of a stored definition there, so its commands have nothing to hide.
+	unsealed bool
 }
 
 // bind binds a task to the current documents and parameters, and runs the checks that do not

@@ -15,6 +15,7 @@ import (
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/unsealed"
 	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 )
@@ -60,6 +61,7 @@ func (r *taskRun) buildTaskStep(task *fleet.WindowTask, step *fleet.ExecutionSte
 	if err != nil {
 		return err
 	}
+	b.unsealed = r.e.Type == fleet.RolloutType && r.window.Description != unsealed.PlainMarker
 	hosts, err := r.pendingHosts(task, b, first)
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"fleet/node/spec/runbook"
 	"fleet/node/ssm"
 	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -140,7 +141,11 @@ func (r *runbookRun) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 		shown.Selectors = nil // they can name hidden hosts
 	}
 
-	if view := ssmview.Command(shown); keep(shown, view.Status) {
+	viewOf := ssmview.Command
+	if r.Features() >= entry.Level9 {
+		viewOf = ssmview.RedactedCommand
+	}
+	if view := viewOf(shown); keep(shown, view.Status) {
 		result.Commands = append(result.Commands, view)
 	}
 	return result, nil

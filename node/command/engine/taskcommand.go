@@ -8,12 +8,14 @@ package engine
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/unsealed"
 	"fleet/node/spec/window"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -150,6 +152,10 @@ func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, 
 	}
 
 	req := new(*b.req)
+	if !b.unsealed && r.Features() >= entry.Level9 {
+		req.Parameters = maps.Clone(req.Parameters)
+		unsealed.MarkPlain(req.DocumentName, req.Parameters)
+	}
 	if r.skipsOfflineHosts(b) {
 		req.OnOffline = string(fleet.SkipOffline)
 	}

@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/personname"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/unsealed"
 	"fleet/node/ssm"
 )
 
@@ -19,8 +20,24 @@ const (
 	stageComplete  = "Complete"
 )
 
-// Command returns a command with its counts.
-func Command(c *fleet.Command) ssm.Command {
+// Command returns a command with its counts. Its parameters can have unsealed input.
+func Command(c *fleet.Command) ssm.Command { return commandWith(c, parametersOf(c)) }
+
+// RedactedCommand is Command without unsealed input.
+func RedactedCommand(c *fleet.Command) ssm.Command {
+	parameters, _ := unsealed.Redact(c.DocumentName, parametersOf(c))
+	return commandWith(c, parameters)
+}
+
+func parametersOf(c *fleet.Command) map[string][]string {
+	var parameters wire.StringMap
+	if wire.Unmarshal(c.Parameters, &parameters) != nil {
+		return nil
+	}
+	return parameters
+}
+
+func commandWith(c *fleet.Command, parameters map[string][]string) ssm.Command {
 	status, details := c.Status()
 	v := ssm.Command{
 		CommandId:         string(c.ID),
@@ -46,12 +63,9 @@ func Command(c *fleet.Command) ssm.Command {
 		v.PersonalAccount = c.AccountName()
 	}
 
-	var params wire.StringMap
-	if err := wire.Unmarshal(c.Parameters, &params); err == nil {
-		maps.DeleteFunc(params, func(name string, _ []string) bool { return document.IsCarried(name) })
-		if len(params) > 0 {
-			v.Parameters = params
-		}
+	maps.DeleteFunc(parameters, func(name string, _ []string) bool { return document.IsCarried(name) })
+	if len(parameters) > 0 {
+		v.Parameters = parameters
 	}
 
 	for _, t := range c.Selectors {

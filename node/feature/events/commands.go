@@ -125,7 +125,11 @@ func (l Line) storedParameters() map[string][]string {
 		return parameters
 	}
 
-	stored := ssmview.Command(c).Parameters
+	viewOf := ssmview.Command
+	if l.redactsInput() {
+		viewOf = ssmview.RedactedCommand
+	}
+	stored := viewOf(c).Parameters
 	delete(stored, "Baselines") // holds entire baselines, which the audit trail omits too
 
 	const minShown = 40 // each parameter gets this much, even if the others have used up the room

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/unsealed"
 	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
@@ -76,8 +78,15 @@ func Parse(v state.View, line []byte) (Line, error) {
 	if err := json.Unmarshal(line, l.Record); err != nil {
 		return l, fmt.Errorf("invalid audit line: %w", err)
 	}
+	if l.redactsInput() {
+		unsealed.RedactRecord(l.Record)
+	}
 	return l, nil
 }
+
+// redactsInput reports whether events leave out unsealed input. They do for every reader, as soon as
+// all voters can: an event can start a runbook, so voters must derive the same one.
+func (l Line) redactsInput() bool { return l.view.Features() >= entry.Level9 }
 
 // All returns the line's changes, followed by its audit record.
 func (l Line) All() []Event { return append(l.Changes(), l.Audit()...) }

@@ -30,7 +30,7 @@ func Actions() []string {
 		fleet.ActionRestore, fleet.ActionRecover, fleet.ActionChangeRoot, fleet.ActionConfirmRoot,
 		fleet.ActionChangeTrust, fleet.ActionRaiseLevel, fleet.ActionGossipKey, fleet.ActionSecretKey, fleet.ActionEndSession,
 		fleet.ActionHostResult, fleet.ActionEndCommand, fleet.ActionExecution, fleet.ActionStep,
-		fleet.ActionHostLost, fleet.ActionHostBack, fleet.ActionStartGroupUse, fleet.ActionEndGroupUse,
+		fleet.ActionHostLost, fleet.ActionHostBack, fleet.ActionStartGroupUse, fleet.ActionEndGroupUse, fleet.ActionSessionCommand,
 		fleet.ActionPatchReport, fleet.ActionWindowUpcoming, fleet.ActionEventCovered, fleet.ActionParameterPolicy,
 		fleet.ActionWarning, fleet.ActionWarningCleared, fleet.ActionCompliance, fleet.ActionAssociation,
 		fleet.ActionCopyAudit, fleet.ActionLoseAudit, fleet.ActionRepairAudit)

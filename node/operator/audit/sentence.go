@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/bashism"
+	"fleet/node/spec/unsealed"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
 )
@@ -44,6 +45,8 @@ func singleSentence(r *fleet.AuditRecord, earlier Requests) string {
 	switch r.Action {
 	case fleet.ActionStartSession:
 		return sessionSentence(r)
+	case fleet.ActionSessionCommand:
+		return sessionCommandSentence(r)
 	case fleet.ActionStartGroupUse, fleet.ActionEndGroupUse:
 		return groupUseSentence(r)
 	case ops.SendCommand.Name:
@@ -122,6 +125,15 @@ func sessionSentence(r *fleet.AuditRecord) string {
 	return actor(r) + " opened a session" + accountAndHosts(r) + approvalClause(r) + because(reason)
 }
 
+func sessionCommandSentence(r *fleet.AuditRecord) string {
+	if omitted := r.Detail[fleet.DetailOmitted]; omitted != "" {
+		return "The trail omits " + word(omitted) + " of the commands in the session of " + owner(r) + accountAndHosts(r)
+	}
+	delay := optional(", at ", word(r.Detail["Happened"]))
+	return actor(r) + " ran a command in a session" + accountAndHosts(r) + approvalClause(r) + delay +
+		because(r.Detail[fleet.DetailCommandLine])
+}
+
 func commandSentence(r *fleet.AuditRecord) string {
 	name := r.Detail["Document"]
 	what := "ran " + word(name)
@@ -148,7 +160,8 @@ func commandSentence(r *fleet.AuditRecord) string {
 	if r.Detail["Execution"] != "" { // its owner may have been asleep
 		who = "A run of " + who
 	}
-	return who + " " + what + accountAndHosts(r) + approvalClause(r) + because(text)
+	redacted := optional(", with redacted ", list(strings.ReplaceAll(r.Parameters[unsealed.RedactedParameter], "\n", ",")))
+	return who + " " + what + accountAndHosts(r) + approvalClause(r) + redacted + because(text)
 }
 
 func accountAndHosts(r *fleet.AuditRecord) string {

@@ -17,6 +17,7 @@ import (
 	"fleet/node/spec/bashism"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/unsealed"
 	"fleet/node/trust/ops"
 )
 
@@ -129,7 +130,7 @@ func shortTarget(r *fleet.AuditRecord) string {
 		const shortIDLength = 8
 		return r.Target[:shortIDLength]
 	}
-	if len(r.Hosts) == 1 && string(r.Hosts[0].ID) == r.Target {
+	if len(r.Hosts) == 1 && (string(r.Hosts[0].ID) == r.Target || r.Kind == fleet.AuditDenial && r.Hosts[0].Name == r.Target) {
 		return ""
 	}
 
@@ -147,6 +148,7 @@ func (p *summaryParts) addAction(r *fleet.AuditRecord) {
 	switch r.Action {
 	case "SendCommand":
 		name := r.Detail["Document"]
+		p.add("(redacted: %s)", strings.ReplaceAll(r.Parameters[unsealed.RedactedParameter], "\n", " "))
 		p.add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), name))
 		if name == document.Copy || name == document.Collect {
 			if r.Parameters["delete"] == "true" {
@@ -157,6 +159,10 @@ func (p *summaryParts) addAction(r *fleet.AuditRecord) {
 			}
 			p.add("%s", r.Parameters["destination"]+r.Parameters["source"]) // each document has one of them
 		}
+
+	case fleet.ActionSessionCommand:
+		p.add("%s", r.Detail[fleet.DetailCommandLine])
+		p.add("(%s commands omitted)", r.Detail[fleet.DetailOmitted])
 
 	case fleet.ActionLogin:
 		p.add("user %s", r.Detail["User"])

@@ -7,6 +7,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/unsealed"
 	"fleet/node/spec/window"
 )
 
@@ -14,7 +15,11 @@ import (
 func Request(ctx context.Context, api *client.Client, task fleet.WindowTask, role, reason string) (string, error) {
 	// The voters run a rollout as a maintenance window that has no schedule and starts once. A window
 	// must have a duration, but the caller has set no time limit, so use the longest that is allowed.
-	oneTimeWindow := &fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}}
+	oneTimeWindow := &fleet.Window{
+		Description: unsealed.PlainMarker,
+		Duration:    window.MaxDuration.String(),
+		Tasks:       []fleet.WindowTask{task},
+	}
 	content, err := window.Encode(oneTimeWindow)
 	if err != nil {
 		return "", err

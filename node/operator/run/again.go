@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/api/client"
@@ -17,6 +18,7 @@ import (
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/unsealed"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -45,6 +47,9 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	if r.Timeout != 0 {
 		parameters["executionTimeout"] = Seconds(r.Timeout)
 	}
+
+	_, hasUnsealedInput := parameters[unsealed.ShownParameter]
+	delete(parameters, unsealed.ShownParameter)
 
 	deliverWithin := r.DeliverWithin
 	isPatchCommand := document.Patches(old.DocumentName)
@@ -90,6 +95,9 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	if err != nil {
 		return c, notes, err
 	}
+	if hasUnsealedInput { // readers of the new command must not see it either
+		unsealed.Unmark(c.request.Parameters)
+	}
 
 	if isPatchCommand {
 		original := carriedNames(old.Parameters["Baselines"])
@@ -104,7 +112,12 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 // checkRepeatable fails if sending a command's document again would not do what the command did.
 func checkRepeatable(old *ssm.Command) error {
 	released := old.Parameters[document.ReleaseDrain]
+	redacted := old.Parameters[unsealed.RedactedParameter]
 	switch {
+	case len(redacted) > 0:
+		return policy.Denied("%s cannot be rerun, because you may not read its input: %.200s", old.CommandId, strings.Join(redacted, ", ")).
+			WithHint("ask %s to rerun it, or send it with your own --stdin or --env; its script is in: fleet command show %s",
+				old.Operator, old.CommandId)
 	case old.DocumentName == entry.SessionDocument:
 		return operator.Usagef("%s is a session and cannot be rerun", old.CommandId).
 			WithHint("open a new one with: fleet shell HOST")

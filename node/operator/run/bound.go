@@ -10,6 +10,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/operator/platforms"
 	"fleet/node/spec/patchspec"
+	"fleet/node/spec/unsealed"
 	"fleet/node/ssm"
 )
 
@@ -76,6 +77,7 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 	own := map[string][]string{}
 	maps.Copy(own, cmd.Parameters)
 	maps.DeleteFunc(own, func(name string, _ []string) bool { return document.IsCarried(name) })
+	delete(own, unsealed.ShownParameter)
 	if document.Patches(cmd.DocumentName) {
 		delete(own, "Baselines")
 		delete(own, "FirstSeen")
