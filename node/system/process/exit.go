@@ -41,11 +41,12 @@ type Exit struct {
 	Stdout, Stderr Printed // set only for a child with a keeper
 }
 
-// Printed is the size and digest of a whole output stream, including any truncated part.
+// Printed is the size and digest of a whole output stream after masking, including any truncated part.
 type Printed struct {
 	Total  uint64
 	Digest fleet.Digest
 	Tail   string `msgpack:",omitempty"` // the last bytes of the truncated part
+	Masked bool   `msgpack:",omitempty"` // one of Spec.Secrets was replaced
 }
 
 // MaxTail limits Printed.Tail, in bytes.

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"fleet/node/lib/mask"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/wire"
 )
@@ -54,8 +56,9 @@ func (r keptRecord) result() (Exit, error) {
 
 // keeperOrder is the request sent to a keeper, which runs the same binary as the sender.
 type keeperOrder struct {
-	Spec   keptSpec
-	Groups []keptHierarchy
+	Spec    keptSpec
+	Groups  []keptHierarchy
+	Secrets [][]byte // see keepsecrets_linux.go
 }
 
 // keptSpec holds the fields of a Spec that a keeper needs.
@@ -67,6 +70,7 @@ type keptSpec struct {
 	Limits                Limits
 	KeptOutput            int64
 	StopsItself           bool
+	ExactStdout           bool
 }
 
 // keptHierarchy describes a cgroup hierarchy in which the keeper creates the child's group.
@@ -91,6 +95,7 @@ func newKeeperOrder(spec Spec) keeperOrder {
 		Limits:      spec.Limits,
 		KeptOutput:  spec.KeptOutput,
 		StopsItself: spec.StopsItself,
+		ExactStdout: spec.ExactStdout,
 	}}
 	for _, h := range spec.Cgroups.hierarchies {
 		order.Groups = append(order.Groups, keptHierarchy{V2: h.v2, Base: h.base, Controllers: h.controllers})
@@ -133,20 +138,37 @@ func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	}
 
 	k := kept(spec.Kept)
-	exited := make(exitNotifier, 1)
+	spec.Secrets = cmp.Or(spec.Secrets, new(mask.Set))
 	err := os.Mkdir(spec.Kept, 0o700)
 	if errors.Is(err, fs.ErrExist) {
-		// An earlier agent process started the child, so only reattach to it.
-		return k.follow(ctx, spec, exited)
+		return k.reattach(ctx, spec)
 	}
 	if err != nil {
 		return Exit{}, fmt.Errorf("start: %w", err)
 	}
 
-	if err := k.start(spec, exited); err != nil {
+	socket, err := k.listenForSecrets()
+	if err != nil {
+		return Exit{}, errors.Join(fmt.Errorf("start: %w", err), rmtree.All(spec.Kept))
+	}
+	secrets, unsubscribe := spec.Secrets.Subscribe(k.sendSecrets)
+	defer unsubscribe()
+
+	exited := make(exitNotifier, 1)
+	if err := k.start(spec, secrets, socket, exited); err != nil {
 		return Exit{}, errors.Join(err, rmtree.All(spec.Kept))
 	}
 	return k.follow(ctx, spec, exited)
+}
+
+// reattach follows a child that an earlier agent process started.
+func (k kept) reattach(ctx context.Context, spec Spec) (Exit, error) {
+	secrets, unsubscribe := spec.Secrets.Subscribe(k.sendSecrets)
+	defer unsubscribe()
+	if len(secrets) > 0 {
+		k.sendSecrets(secrets) // some may be newer than the keeper
+	}
+	return k.follow(ctx, spec, nil)
 }
 
 // exitNotifier is a keeper's stdout. The keeper writes one byte when the child has exited.
@@ -162,8 +184,9 @@ func (n exitNotifier) Write(p []byte) (int, error) {
 
 // start starts the keeper, and sends its order after Spawned returns. It does not wait,
 // because the keeper must be able to outlive this process. A keeper that exits first is
-// reaped.
-func (k kept) start(spec Spec, exited exitNotifier) error {
+// reaped. start closes socket, on which the keeper receives further secrets.
+func (k kept) start(spec Spec, secrets [][]byte, socket *os.File, exited exitNotifier) error {
+	defer socket.Close()
 	spec, err := spec.validateWithDefaults()
 	if err != nil {
 		return err
@@ -171,9 +194,9 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 
 	spec.Cgroups = spec.Cgroups.current() // under systemd, new groups go into a scope unit
 	order := newKeeperOrder(spec)
+	order.Secrets = secrets
 
-	// Send the keeper its instructions through a pipe instead of a file, because the environment
-	// may contain secrets.
+	// Send the keeper its instructions through a pipe instead of a file, because they may contain secrets.
 	stdin, w, err := os.Pipe()
 	if err != nil {
 		return err
@@ -186,6 +209,7 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 		Cgroups:     spec.Cgroups,
 		Stdin:       stdin,
 		Stdout:      exited,
+		Files:       []*os.File{socket},
 		awaitsOrder: true,
 		Spawned:     func(id Identity) error { return k.recordKeeper(id, spec) },
 	})

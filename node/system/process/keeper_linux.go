@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 )
@@ -56,9 +57,19 @@ func (k kept) runKeeper(ctx context.Context) error {
 		c.hierarchies = append(c.hierarchies, &hierarchy{v2: g.V2, base: g.Base, controllers: g.Controllers})
 	}
 
+	secrets := new(mask.Set)
+	secrets.Add(order.Secrets...)
+	if err := receiveSecrets(secrets); err != nil {
+		return err
+	}
+
 	s := order.Spec
-	stdout := k.createOutput("stdout", s.KeptOutput)
-	stderr := k.createOutput("stderr", s.KeptOutput)
+	stdoutSecrets := secrets
+	if s.ExactStdout {
+		stdoutSecrets = new(mask.Set)
+	}
+	stdout := k.createOutput("stdout", s.KeptOutput, stdoutSecrets)
+	stderr := k.createOutput("stderr", s.KeptOutput, secrets)
 	r.Exit, err = Run(ctx, Spec{
 		Args:        s.Args,
 		Env:         s.Env,
@@ -71,8 +82,8 @@ func (k kept) runKeeper(ctx context.Context) error {
 		DrainLimit:  s.DrainLimit,
 		Limits:      s.Limits,
 		Cgroups:     c,
-		Stdout:      stdout,
-		Stderr:      stderr,
+		Stdout:      stdout.masker,
+		Stderr:      stderr.masker,
 		StopsItself: s.StopsItself,
 	})
 	if err != nil {
@@ -80,8 +91,8 @@ func (k kept) runKeeper(ctx context.Context) error {
 	}
 
 	r.Over = true
-	r.Exit.Stdout = stdout.printed()
-	r.Exit.Stderr = stderr.printed()
+	r.Exit.Stdout = stdout.finish()
+	r.Exit.Stderr = stderr.finish()
 	if err := errors.Join(stdout.err, stderr.err); err != nil {
 		r.Lost = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
@@ -103,6 +114,8 @@ func (k kept) finish(r keptRecord) error {
 
 // outputFile counts and hashes an output stream, and saves its first bytes to a file.
 type outputFile struct {
+	masker *mask.Writer // what the child writes to; it calls Write
+
 	f     *os.File
 	left  int64 // how many more bytes the file may hold
 	total uint64
@@ -111,9 +124,11 @@ type outputFile struct {
 	err   error  // first file error; nothing is saved after it
 }
 
-func (k kept) createOutput(name string, limit int64) *outputFile {
+func (k kept) createOutput(name string, limit int64, secrets *mask.Set) *outputFile {
 	f, err := os.OpenFile(k.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	return &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
+	out := &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
+	out.masker = secrets.NewWriter(out)
+	return out
 }
 
 func (f *outputFile) Write(b []byte) (int, error) {
@@ -130,6 +145,8 @@ func (f *outputFile) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (f *outputFile) printed() Printed {
-	return Printed{Total: f.total, Digest: fleet.Digest(f.hash.Sum(nil)), Tail: f.tail.String()}
+// finish ends the stream, and describes it.
+func (f *outputFile) finish() Printed {
+	_ = f.masker.Flush() // Write never fails
+	return Printed{Total: f.total, Digest: fleet.Digest(f.hash.Sum(nil)), Tail: f.tail.String(), Masked: f.masker.Masked()}
 }

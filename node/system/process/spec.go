@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 )
 
 // MarkVariable is the environment variable that carries Spec.Mark. Descendants inherit it even
@@ -93,6 +94,11 @@ type Spec struct {
 	// limits the bytes saved per output stream.
 	Kept       string
 	KeptOutput int64
+
+	// Secrets, if set, are masked by the keeper before it saves, counts or hashes the output. The set can
+	// grow while the child runs. ExactStdout exempts stdout. Without a keeper, nothing is masked.
+	Secrets     *mask.Set `msgpack:"-"`
+	ExactStdout bool      `msgpack:"-"`
 
 	// awaitsOrder opens the gate early for a keeper, which runs nothing until it receives its
 	// order. Its startup then overlaps the move into v1 cgroups, which takes about 10 ms.
