@@ -330,6 +330,8 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Personal: n.accounts,
 		Guard:    n.rebootGuard,
 		Boot:     n.bootSystem().BootID,
+
+		WatchSecrets: n.paramEndpoint.WatchSecrets,
 	}
 	return receiver.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }

@@ -38,6 +38,8 @@ const (
 	StepUnsupported ReasonCode = "StepUnsupported" // some steps ran, but another that was meant for the host cannot run there
 	StepOmitted     ReasonCode = "StepOmitted"     // a success is incomplete: a step cannot run on the host, or cannot be checked
 	OutputCut       ReasonCode = "OutputCut"       // a background process kept the output open
+	StdoutMasked    ReasonCode = "StdoutMasked"    // a secret in stdout was replaced; the reason has no text for it
+	StderrMasked    ReasonCode = "StderrMasked"    // the same for stderr
 
 	RebootPending      ReasonCode = "RebootPending"      // in PatchRemark.LeftCode
 	SnapshotIncomplete ReasonCode = "SnapshotIncomplete" // in PatchRemark.LeftCode

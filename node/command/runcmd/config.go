@@ -73,6 +73,10 @@ type Config struct {
 	// Secret returns a secret parameter that a grant lets this host read. If nil, secrets are unavailable.
 	Secret func(ctx context.Context, name string, version uint32) (string, error)
 
+	// WatchSecrets calls add with the secrets that grants let an account read: at once, and before any
+	// reader gets a newer one, until stop is called. It may be nil.
+	WatchSecrets func(account process.Account, add func(secrets ...[]byte)) (stop func())
+
 	// Rollout is called before the command of an association's rollout runs, and may wait for a
 	// local run. mark is the value of the document.Association parameter. Rollout is optional, and
 	// may return nil.

@@ -46,6 +46,15 @@ type runResult struct {
 // runDocument runs the steps of a job, between its hooks if it has any. ctx ends when the agent
 // stops, and running also ends when the command is canceled. past is nil unless the run resumes.
 func (r *Runner) runDocument(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
+	stopMasking := r.startMasking(running, j, past)
+	defer stopMasking()
+
+	result := r.runBetweenHooks(ctx, running, e, j, past, hooks)
+	result.whole = j.masking.finish(result.whole)
+	return result
+}
+
+func (r *Runner) runBetweenHooks(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
 	if hooks == nil {
 		return r.runAllSteps(running, e, j, past)
 	}
@@ -159,7 +168,7 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 		task := r.newTask(seq, i, noKeeper, &detached)
 		task.Stdout = stdout
 		task.Stderr = io.Discard
-		outcomes = append(outcomes, applyExitRules(s, r.callPlugin(ctx, task)))
+		outcomes = append(outcomes, applyExitRules(s, j.masking.maskTexts(r.callPlugin(ctx, task))))
 	}
 	return j.remark.addTo(documentOutcome(steps, outcomes))
 }

@@ -45,6 +45,8 @@ type progress struct {
 	// The same for Outcome.ReasonCodes and Outcome.Patch, from release 0.6.0.
 	Coded []codedStep `msgpack:"c,omitempty"`
 
+	Masking *maskingHistory `msgpack:"m,omitempty"`
+
 	// Set when a step requests a reboot; see restart.go.
 	Again    *StepDetail `msgpack:"a,omitempty"` // partial result of the step, which will run again
 	Restarts int         `msgpack:"r,omitempty"` // reboots requested by this command
@@ -194,14 +196,14 @@ func (r *Runner) beginStep(k journal.Key, i int) (dir string, at time.Time, err 
 }
 
 // endStep saves the results of the steps so far.
-func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome) error {
+func (r *Runner) endStep(k journal.Key, p *progress) error {
 	name := r.progressDirName(k)
 	if name == "" {
 		return nil
 	}
 
 	file := filepath.Join(name, "progress")
-	if err := r.dir.WriteFile(file+".new", wire.MustMarshal(newProgress(details, outcomes)), 0o600); err != nil {
+	if err := r.dir.WriteFile(file+".new", wire.MustMarshal(p), 0o600); err != nil {
 		return err
 	}
 	if err := r.dir.Rename(file+".new", file); err != nil {
@@ -209,7 +211,7 @@ func (r *Runner) endStep(k journal.Key, details []StepDetail, outcomes []Outcome
 	}
 
 	// Until the progress is saved, only the step's directory keeps it from running again.
-	return rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(details)-1)))
+	return rmtree.In(r.dir, filepath.Join(name, strconv.Itoa(len(p.Steps)-1)))
 }
 
 // isDetaching reports whether ctx was canceled by an agent shutdown that leaves commands running.

@@ -91,7 +91,7 @@ type Task struct {
 	// Space returns an error if the disk is too full to write more. It may be nil.
 	Space func() error
 
-	Stdout, Stderr io.Writer // never fail, and are safe for concurrent use
+	Stdout, Stderr io.Writer // never fail, and are safe for concurrent use; see masking.go
 
 	// Exclusive waits until no other command is running on this host, and blocks new ones until
 	// release is called. It is for steps that stop the agent, which would interrupt them. It fails
@@ -106,9 +106,10 @@ type Task struct {
 	// it. An error means that nothing ran.
 	Start process.Starter
 
-	secret func(ctx context.Context, name string, version uint32) (string, error)
-	remark *firstRemark // nil in a task that no Runner made
-	depth  int          // nesting depth of documents
+	secret  func(ctx context.Context, name string, version uint32) (string, error)
+	remark  *firstRemark // nil in a task that no Runner made
+	masking *masking     // likewise
+	depth   int          // nesting depth of documents
 
 	// unchecked is set within a document that the host read from a file, which no voter has seen.
 	unchecked bool

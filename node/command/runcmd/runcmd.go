@@ -272,6 +272,7 @@ type job struct {
 
 	portRules func() []string // see Task.PortRules
 	remark    *firstRemark
+	masking   *masking
 }
 
 // mayStartOver reports whether an interrupted command may run again from its first step. A staged
@@ -316,7 +317,7 @@ func (r *Runner) prepare(content, parameters []byte, t *ticket.Ticket) (*job, er
 		return nil, err
 	}
 
-	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values, remark: &firstRemark{}}
+	j := &job{doc: doc, carried: document.CarriedBy(values), ticket: t, parameters: values, remark: &firstRemark{}, masking: &masking{}}
 	j.portRules = sync.OnceValue(func() []string { return document.Inspect(doc, values).PortRules(platform()) })
 	j.account, err = r.lookUpAccount(t)
 	if err != nil {

@@ -1,11 +1,8 @@
 package runcmd
 
 import (
-	"bytes"
 	"context"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -138,16 +135,11 @@ func TestStepWithSecretOutlivesTheAgent(t *testing.T) {
 	h.deliver(t, w.delivery(w.order(1, doc, map[string][]string{"p": {document.SecretMark("/db", 1)}})))
 	pidIn(t, dir+"/pid")
 	h.halt(t)
-	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
-		if b, _ := os.ReadFile(path); bytes.Contains(b, []byte("hunter2")) {
-			t.Errorf("%s contains the secret", path)
-		}
-		return nil
-	})
+	wantNoFileWith(t, dir, "hunter2")
 	h = w.newHost(t, dir, config) // cannot read secrets
 	h.start()
 	write(t, dir+"/go")
-	if results, details := h.reports(t, 1); results[0].State != fleet.Success || string(details[0].Steps[0].Stdout.Inline) != "hunter2\n" {
+	if results, details := h.reports(t, 1); results[0].State != fleet.Success || string(details[0].Steps[0].Stdout.Inline) != "***\n" {
 		t.Errorf("result %+v, details %+v", results[0].Result, details[0])
 	}
 }

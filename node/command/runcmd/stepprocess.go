@@ -37,10 +37,11 @@ func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool,
 		}
 
 		env, _, err := document.OpenSecrets(spec.Env, func(name string, version uint32) (string, error) {
-			if reattached { // the process has its environment already
+			value, err := r.receiveSecret(ctx, j, name, version)
+			if reattached { // the process has its environment, and the secret is only needed to mask later steps
 				return "", nil
 			}
-			return r.secret(ctx, name, version)
+			return value, err
 		})
 		if err != nil {
 			return process.Exit{}, err
@@ -59,13 +60,15 @@ func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool,
 
 		spec.Spawned = r.spawnHook(k, j, spec.Spawned)
 
-		exit, err := r.cfg.Starter(ctx, spec)
+		if keeperDir == "" {
+			return r.cfg.Starter(ctx, spec)
+		}
+
+		exit, err := j.masking.runKept(ctx, r.cfg.Starter, spec)
 		if errors.Is(err, process.ErrDetached) {
 			*detached = true
 			_ = os.Remove(keeperDir) // succeeds only if empty, which means that the step never started
 		}
-		recordKeeperTotals(spec.Stdout, exit.Stdout)
-		recordKeeperTotals(spec.Stderr, exit.Stderr)
 		return exit, err
 	}
 }

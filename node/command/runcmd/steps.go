@@ -46,6 +46,13 @@ func (seq *sequence) restore(past *progress) {
 	}
 }
 
+// progress returns what the next agent needs to continue after the finished steps.
+func (seq *sequence) progress() *progress {
+	p := newProgress(seq.details, seq.outcomes)
+	p.Masking = seq.job.masking.saved()
+	return p
+}
+
 // runSteps runs a document's steps in order and returns the results of those that it reached.
 // detached reports that the command is still running and the next agent will resume it.
 func (r *Runner) runSteps(
@@ -90,7 +97,7 @@ func (r *Runner) runSteps(
 		if o.State == fleet.Interrupted || o.State == fleet.Cancelled {
 			break
 		}
-		if err := r.endStep(e.Key, seq.details, seq.outcomes); err != nil {
+		if err := r.endStep(e.Key, seq.progress()); err != nil {
 			r.cfg.Logger.Warn("failed to save command progress", "command", e.Command, "err", err)
 		}
 	}
@@ -178,8 +185,7 @@ func (r *Runner) runActiveStep(ctx context.Context, seq *sequence, a *activeStep
 
 	// A run that the host started by itself has its own output streams.
 	if local := seq.job.local; local != nil {
-		a.task.Stdout, a.task.Stderr = local.Stdout, local.Stderr
-		a.outcome = applyExitRules(a.step, r.callPlugin(ctx, a.task))
+		a.outcome = applyExitRules(a.step, r.callMasked(ctx, a.task, local.Stdout, local.Stderr))
 		if !a.detached { // a resumed step prints its output again
 			local.StepEnded()
 		}
@@ -212,7 +218,7 @@ func (r *Runner) rebootForStep(ctx context.Context, seq *sequence, a *activeStep
 // progressForReboot returns the progress to save when the current step requests a reboot. soFar is
 // that step's result up to the request.
 func (seq *sequence) progressForReboot(soFar *StepDetail) *progress {
-	saved := newProgress(seq.details, seq.outcomes)
+	saved := seq.progress()
 	saved.Again = soFar
 	if seq.past != nil {
 		saved.Restarts = seq.past.Restarts
@@ -256,8 +262,11 @@ func (r *Runner) newTask(seq *sequence, i int, keeperDir string, detached *bool)
 		Exclusive: r.acquireExclusive,
 		Dismissed: r.dismissal(),
 		Start:     r.starter(key, j, keeperDir, attended, detached),
-		secret:    r.secret,
 		remark:    j.remark,
+		masking:   j.masking,
+		secret: func(ctx context.Context, name string, version uint32) (string, error) {
+			return r.receiveSecret(ctx, j, name, version)
+		},
 
 		Association: j.association(),
 		PortRules:   j.portRules,
@@ -293,10 +302,9 @@ func (r *Runner) runStep(ctx context.Context, t *Task, beforeReboot *StepDetail,
 		r.replay(out, beforeReboot.Stdout)
 		r.replay(errs, beforeReboot.Stderr)
 	}
-	t.Stdout, t.Stderr = out, errs
 	r.registerOutput(journal.Key{Command: t.Command, Attempt: t.Attempt}, t.Number, out, errs)
 
-	o = r.callPlugin(ctx, t)
+	o = r.callMasked(ctx, t, out, errs)
 
 	stdout, outNote := out.finish("stdout", inline)
 	stderr, errNote := errs.finish("stderr", inline-len(stdout.Inline))

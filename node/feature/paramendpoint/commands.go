@@ -32,7 +32,8 @@ func (e *Endpoint) Parameter(ctx context.Context, name, selector string) (*param
 }
 
 func (e *Endpoint) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
-	entry, age, err := e.cache.get(ctx, force)
+	e.loadCache() // a command can start before Run does
+	entry, age, err := e.read(ctx, force)
 	if err != nil {
 		return nil, err
 	}

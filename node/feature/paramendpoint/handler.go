@@ -58,7 +58,7 @@ func (e *Endpoint) answer(r *http.Request) (_ any, age time.Duration, _ error) {
 		return nil, 0, err
 	}
 
-	entry, age, err := e.cache.get(r.Context(), allowCached)
+	entry, age, err := e.read(r.Context(), allowCached)
 	if err != nil {
 		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
 	}

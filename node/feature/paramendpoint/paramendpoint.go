@@ -75,12 +75,14 @@ type Endpoint struct {
 	socket  string // the agent's socket path; "" for none
 	address string // the TCP listen address, such as "127.0.0.1:779"; empty if disabled
 	cache   *paramCache
+	loaded  sync.Once // of the cache file
 	readers readerTable
 
 	mu        sync.Mutex // guards the rest
 	denied    time.Time  // when a read was last denied
 	listenErr error      // why listening on address failed
 	accounts  map[string]account
+	watchers  []*watcher // replaced on each change
 }
 
 // New returns a server that listens on a loopback address and on a socket next to the agent's.
@@ -98,9 +100,7 @@ func New(host Host, socket, address string) *Endpoint {
 
 // Run serves until ctx is done.
 func (e *Endpoint) Run(ctx context.Context) error {
-	if err := e.cache.load(); err != nil {
-		e.log().Warn("failed to load the parameter cache", "err", err)
-	}
+	e.loadCache()
 	if err := e.readers.load(e.host.File(readersFile)); err != nil {
 		e.log().Warn("failed to load which programs have read parameters", "err", err)
 	}
@@ -118,7 +118,7 @@ func (e *Endpoint) Run(ctx context.Context) error {
 	for waited := time.Duration(0); ; waited += retryEvery {
 		e.saveReaders()
 		if e.refreshDue(waited) {
-			if _, _, err := e.cache.get(ctx, allowCached); err != nil && ctx.Err() == nil {
+			if _, _, err := e.read(ctx, allowCached); err != nil && ctx.Err() == nil {
 				e.log().Debug("failed to refresh parameters", "err", err)
 			}
 		}
@@ -126,6 +126,14 @@ func (e *Endpoint) Run(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+func (e *Endpoint) loadCache() {
+	e.loaded.Do(func() {
+		if err := e.cache.load(); err != nil {
+			e.log().Warn("failed to load the parameter cache", "err", err)
+		}
+	})
 }
 
 // finish saves what the next agent needs. A host that has left the fleet has none, and keeps no secrets.

@@ -51,7 +51,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	}
 	files, err := x.Run(ctx)
 	if unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err); ok {
-		return json.NewEncoder(t.Stdout).Encode(exportspec.SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
+		return json.NewEncoder(t.Data()).Encode(exportspec.SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
 	}
 	if err != nil {
 		return withNotesAndHint(err, x.Notes)
@@ -69,7 +69,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		Incomplete:     x.Incomplete,
 		OriginsChecked: true,
 	}
-	return json.NewEncoder(t.Stdout).Encode(created)
+	return json.NewEncoder(t.Data()).Encode(created)
 }
 
 // withNotesAndHint completes the error of an export, since only its text reaches the client.
@@ -99,7 +99,7 @@ func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
 		return err
 	}
 
-	text := base64.NewEncoder(base64.StdEncoding, t.Stdout)
+	text := base64.NewEncoder(base64.StdEncoding, t.Data())
 	z := gzip.NewWriter(text)
 	return errors.Join(json.NewEncoder(z).Encode(d), z.Close(), text.Close())
 }

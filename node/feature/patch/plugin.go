@@ -156,8 +156,9 @@ func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o
 	// killed repeatedly.
 	var err error
 	var exit process.Exit
+	var report process.Buffer
 	for range maxWorkerLosses {
-		exit, err = t.Start(ctx, process.Spec{
+		spec := process.Spec{
 			Args:        []string{program, WorkCommand, filepath.Join(t.DirPath, orderFile)},
 			Dir:         t.DirPath,
 			Env:         t.Env,
@@ -165,10 +166,20 @@ func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o
 			Stderr:      t.Stderr,
 			Timeout:     o.Timeout,
 			StopsItself: true,
-		})
+		}
+		if o.JSON {
+			report = process.Buffer{Limit: runcmd.DefaultStreamCap}
+			spec.Stdout = &report
+			spec.ExactStdout = true
+		}
+
+		exit, err = t.Start(ctx, spec)
 		if !errors.Is(err, process.ErrLost) || ctx.Err() != nil {
 			break
 		}
+	}
+	if o.JSON {
+		printJSONReport(t, report.Bytes)
 	}
 
 	// On Windows, a timeout or cancel kills the worker before it can store a result.

@@ -83,7 +83,7 @@ func (a action) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 
 	limited, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	err = a(limited, &filecopy.Task{Command: t.Command, Ticket: t.Ticket, Stdout: t.Stdout}, o)
+	err = a(limited, &filecopy.Task{Command: t.Command, Ticket: t.Ticket, Stdout: t.Data()}, o)
 	switch {
 	case err == nil:
 		return runcmd.Outcome{State: fleet.Success}

@@ -147,6 +147,7 @@ func runPackageWorker(ctx context.Context, s *converge.Step, d patch.Desired, or
 		Args:        []string{program, patch.EnsureCommand, filepath.Join(s.DirPath, order)},
 		Env:         converge.Environment(s.Env),
 		Stdout:      &stdout,
+		ExactStdout: true, // it is parsed, and masked when the step reports it
 		Stderr:      s.Stderr,
 		StopsItself: true,
 	}
