@@ -18,13 +18,13 @@ import (
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/mask"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/actions"
 	"fleet/node/system/outbound"
 )
 
-// withheld replaces the output of a command that could have printed a secret. Masking the
-// value would miss every encoding of it.
+// withheld replaces the output of a command that could have printed a secret on a host of release 0.6.0.
 const withheld = "fleet did not upload this output, because the command uses a secret parameter.\n"
 
 // Output uploads what each step of a finished invocation printed, as
@@ -43,12 +43,17 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 		return nil
 	}
 
-	// The output of a command that uses a secret is withheld. Any other script can still fetch the
-	// secrets that its host is granted, or find them in files, so those values are masked.
-	withhold := u.exposesSecret(c)
-	secretsToMask, err := u.host.GrantedSecrets(host)
-	if err != nil {
-		return err
+	// Hosts of release 0.6.0 do not mask their output. If their command uses a secret, its output is
+	// withheld. Any other script can still fetch the secrets that its host is granted, so those are masked.
+	var withhold bool
+	secretsToMask := new(mask.Set)
+	if !u.host.MasksOutput(host) {
+		withhold = u.exposesSecret(c)
+		granted, err := u.host.GrantedSecrets(host)
+		if err != nil {
+			return err
+		}
+		secretsToMask.Add(granted...)
 	}
 
 	streamNames := []string{"stdout", "stderr"}
@@ -105,17 +110,17 @@ func (u *Uploader) fetchDetail(ctx context.Context, c *fleet.Command, host fleet
 
 // putStream uploads one stream with its secrets masked. The content is either inline, or in a blob
 // that must be fetched.
-func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail, secrets [][]byte) error {
+func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID, s *runcmd.StreamDetail, secrets *mask.Set) error {
 	if s.Stored == 0 {
 		return rejectf("cannot upload %s: the host could not store the output", key)
 	}
 
 	write := func(to io.Writer) error {
-		w := newMasker(to, secrets)
+		w := secrets.NewWriter(to)
 		if s.Blob.IsZero() {
 			_, err := w.Write(s.Inline)
-			closeErr := w.Close()
-			return cmp.Or(err, closeErr)
+			flushErr := w.Flush()
+			return cmp.Or(err, flushErr)
 		}
 
 		r, err := u.host.Blob(ctx, host, s.Blob)
@@ -124,8 +129,8 @@ func (u *Uploader) putStream(ctx context.Context, key string, host fleet.NodeID,
 		}
 		defer r.Close()
 		_, err = io.Copy(w, r)
-		closeErr := w.Close()
-		return cmp.Or(wrapUnreadable(err), closeErr)
+		flushErr := w.Flush()
+		return cmp.Or(wrapUnreadable(err), flushErr)
 	}
 
 	object := outbound.S3Object{Key: key, ContentType: "text/plain; charset=utf-8", Write: write}

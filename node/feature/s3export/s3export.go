@@ -23,6 +23,7 @@ type Host interface {
 	History(ctx context.Context, c *fleet.Command) ([]fleet.Invocation, error)
 	Detail(ctx context.Context, c *fleet.Command, row *fleet.Invocation) (*runcmd.Detail, error)
 	Blob(ctx context.Context, host fleet.NodeID, d fleet.Digest) (io.ReadCloser, error)
+	MasksOutput(host fleet.NodeID) bool
 	GrantedSecrets(host fleet.NodeID) ([][]byte, error)
 	Sessions(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 	CompleteRecording(ctx context.Context, id fleet.CommandID, to io.Writer) error

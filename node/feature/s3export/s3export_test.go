@@ -33,11 +33,15 @@ type voter struct {
 	sessions  fleet.ListSessionSummariesResult
 	recording error
 	detail    error
+	hostMasks bool
+	granted   [][]byte
 }
 
 func (v *voter) Store() *state.Store { return v.store }
 
-func (*voter) GrantedSecrets(fleet.NodeID) ([][]byte, error) { return nil, nil }
+func (v *voter) MasksOutput(fleet.NodeID) bool { return v.hostMasks }
+
+func (v *voter) GrantedSecrets(fleet.NodeID) ([][]byte, error) { return v.granted, nil }
 
 func (*voter) History(context.Context, *fleet.Command) ([]fleet.Invocation, error) {
 	return []fleet.Invocation{{State: fleet.Success}}, nil
@@ -65,7 +69,7 @@ func uploader(t *testing.T, server *s3test.Server, prefix string, v *voter) *Upl
 	return u
 }
 
-func TestOutputOfSecretsIsWithheld(t *testing.T) {
+func TestOnlyOutputOfOldHostsIsMaskedOrWithheld(t *testing.T) {
 	t.Parallel()
 	server := s3test.Start(t)
 	step := func(action, inputs string) string {
@@ -73,11 +77,11 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 	}
 	echo := step("aws:runShellScript", `{"runCommand":["echo {{ssm-secure:/secret}} | base64"]}`)
 	for name, test := range map[string]struct{ document, p, want string }{
-		"plain":      {step("aws:runShellScript", `{"runCommand":["echo {{p}}"]}`), "x", "hunter2"},
+		"plain":      {step("aws:runShellScript", `{"runCommand":["echo {{p}}"]}`), "x", "***2"},
 		"script":     {echo, "", withheld},
 		"parameter":  {step("aws:runShellScript", `{"runCommand":["echo {{p}}"]}`), document.SecretMark("/secret", 1), withheld},
 		"nested":     {step(document.ActionDocument, `{"documentType":"SSMDocument","documentPath":"echo"}`), "", withheld},
-		"credential": {step(document.ActionDownload, `{"sourceType":"S3","sourceInfo":{"path":"s3://b/k","secretKey":"{{ssm-secure:/secret}}"}}`), "", "hunter2"},
+		"credential": {step(document.ActionDownload, `{"sourceType":"S3","sourceInfo":{"path":"s3://b/k","secretKey":"{{ssm-secure:/secret}}"}}`), "", "***2"},
 	} {
 		d, err := document.Parse([]byte(test.document))
 		testcheck.NoError(t, err)
@@ -88,7 +92,7 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 			return []byte(document.SecretMark(name, 1)), nil
 		})
 		testcheck.NoError(t, err)
-		v := &voter{store: state.New()}
+		v := &voter{store: state.New(), granted: [][]byte{[]byte("hunter")}}
 		txn := v.store.Write()
 		txn.PutContent([]byte(test.document))
 		txn.PutCommand(&fleet.Command{
@@ -98,6 +102,12 @@ func TestOutputOfSecretsIsWithheld(t *testing.T) {
 		testcheck.NoError(t, uploader(t, server, name, v).Output(t.Context(), id, host, ""))
 		if got := server.Objects(t)[name+"/"+id+"/"+host+"/p/s/stdout"]; got != test.want {
 			t.Errorf("%s: got %q", name, got)
+		}
+
+		v.hostMasks = true
+		testcheck.NoError(t, uploader(t, server, name, v).Output(t.Context(), id, host, ""))
+		if got := server.Objects(t)[name+"/"+id+"/"+host+"/p/s/stdout"]; got != "hunter2" {
+			t.Errorf("%s: got %q from a host that masks, want what it stored", name, got)
 		}
 	}
 }
