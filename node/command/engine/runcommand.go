@@ -19,6 +19,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
+	"fleet/raftfsm/entry"
 )
 
 // stepDelivery is how long a step waits for an offline host. It outlasts a reboot and an election.
@@ -30,6 +31,9 @@ const outputKey = 1 << 31
 
 // ErrOutputLost is what Input.Output returns once the leader has given up.
 var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
+
+var errOutputMasked = errors.New("its output contains a secret, which the host has masked, so it cannot be used as a value; " +
+	"let the step that needs the secret read it with {{ssm-secure:NAME}}")
 
 // bindStep binds the command of a step, without its hosts.
 func (r *runbookRun) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
@@ -289,12 +293,12 @@ func (r *runbookRun) keepOutput(i int, c *fleet.Command, status fleet.ExecutionS
 	if len(rows) == 1 && !c.Open() && signedByHost(r.View, c, &rows[0]) {
 		ran.Code = new(int(rows[0].Code))
 		if s.ReadsOutput() {
-			ran.Output, readErr = r.in.Output(outputKey|uint32(i), c, &rows[0])
+			ran.Output, readErr = r.readOutput(i, c, &rows[0])
 		}
 	}
 
 	if readErr != nil {
-		permanent := errors.Is(readErr, ErrOutputLost) || fleet.KindOf(readErr) == fleet.TooLarge
+		permanent := errors.Is(readErr, ErrOutputLost) || errors.Is(readErr, errOutputMasked) || fleet.KindOf(readErr) == fleet.TooLarge
 		if !permanent {
 			r.retry = fmt.Errorf("read the output of step %s: %w", s.Name, readErr)
 			return nil
@@ -308,4 +312,12 @@ func (r *runbookRun) keepOutput(i int, c *fleet.Command, status fleet.ExecutionS
 	outputs, err := s.CommandResults(ran)
 	setErr := r.set(outputs) // keep the outputs that are known, even if others are not
 	return cmp.Or(readErr, err, setErr)
+}
+
+// readOutput returns the standard output of step i, unless it is not what the command printed.
+func (r *runbookRun) readOutput(i int, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
+	if row.Has(fleet.StdoutMasked) && r.Features() >= entry.Level9 {
+		return nil, errOutputMasked
+	}
+	return r.in.Output(outputKey|uint32(i), c, row)
 }

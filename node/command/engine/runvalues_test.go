@@ -24,6 +24,18 @@ func TestMissingOutputsHaveNoValue(t *testing.T) {
 			w.tick(time.Minute)
 			w.want("Failed: each[] Failed, ok[] Success, use[a] Success, ok[] TimedOut, use[] Failed", "has no value")
 		},
+		"masked output": func(w *world) {
+			w.runbook("ada", shell("ask", "a", "cat key"), shell("use", "b", `echo "{{ ask.Output }}"`))
+			w.codes = []fleet.ReasonCode{fleet.StdoutMasked}
+			w.succeed()
+			w.want("Failed: ask[a] Failed", "which the host has masked")
+		},
+		"masked output that no step uses": func(w *world) {
+			w.runbook("ada", shell("ask", "a", "cat key"))
+			w.codes = []fleet.ReasonCode{fleet.StdoutMasked}
+			w.succeed()
+			w.want("Success: ask[a] Success", "")
+		},
 		"output that the leader calls lost": func(w *world) {
 			w.runbook("ada", shell("ask", "a", "cat state", "onFailure: Continue"), shell("use", "b", `echo "{{ ask.Output }}"`))
 			w.must(w.result(w.command(), "a", "a", fleet.Success))

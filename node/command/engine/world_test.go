@@ -41,16 +41,17 @@ func nodeID(host string) fleet.NodeID { return fleet.NodeIDOf(key(host).Public()
 type world struct {
 	t        *testing.T
 	fsm      *raftfsm.FSM
-	now      time.Time       // the wall clock
-	ahead    time.Duration   // offset of fleet time from the wall clock
-	offline  string          // the offline hosts, or "*" for all
-	doubtful map[uint32]bool // the patch results that the leader doubts
-	eligible []fleet.NodeID  // the hosts that are eligible to vote
-	output   string          // output of every command
-	entries  []*entry.Derive // every entry that the voter has derived
-	run      string          // the ID of the newest execution
-	obstacle error           // why the rollout of association "s" does not start
-	reason   string          // reason in the next results
+	now      time.Time          // the wall clock
+	ahead    time.Duration      // offset of fleet time from the wall clock
+	offline  string             // the offline hosts, or "*" for all
+	doubtful map[uint32]bool    // the patch results that the leader doubts
+	eligible []fleet.NodeID     // the hosts that are eligible to vote
+	output   string             // output of every command
+	entries  []*entry.Derive    // every entry that the voter has derived
+	run      string             // the ID of the newest execution
+	obstacle error              // why the rollout of association "s" does not start
+	reason   string             // reason in the next results
+	codes    []fleet.ReasonCode // likewise
 
 	platforms map[string]string // by host name
 }
@@ -318,10 +319,10 @@ func (w *world) result(c *fleet.Command, host, signer string, s fleet.Invocation
 	index, _ := state.TargetIndex(c, nodeID(host))
 	result := ticket.Result{
 		Fleet: w.view().Fleet().ID, Command: c.ID, Attempt: 1, Index: index, Node: nodeID(host),
-		State: s, Started: w.stamp(), Reason: w.reason,
+		State: s, Started: w.stamp(), Reason: w.reason, ReasonCodes: w.codes,
 	}
 
-	row := fleet.Invocation{Index: index, State: s, Started: result.Started, Reason: w.reason}
+	row := fleet.Invocation{Index: index, State: s, Started: result.Started, Reason: w.reason, ReasonCodes: w.codes}
 	if signer != "" {
 		row.Signature = key(signer).Sign(identity.UseResult, result.Encode())
 	}
