@@ -193,7 +193,7 @@ func TestFileRefusals(t *testing.T) {
 		{"", rigInputs{"content": document.SecretMark("/denied", 1)}, "no grant"},
 		{"echo old >f", rigInputs{"content": "x", "validate": "true"}, "must contain %s"},
 		{"echo old >f", rigInputs{"content": "bad line", "validate": "cat %s; false"}, "exited with code 1: bad line"},
-		{"echo old >f", rigInputs{"content": secret, "validate": "cat %s >&2; false"}, "output is hidden"},
+		{"echo old >f", rigInputs{"content": secret, "validate": "echo line 1: $(cat %s) >&2; false"}, "exited with code 1: line 1: "},
 		{"echo old >f", rigInputs{"content": "x", "validate": "false %s", "guard": true}, "not changed"},
 	} {
 		r := newFileRig(t)

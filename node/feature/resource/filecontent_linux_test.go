@@ -54,9 +54,15 @@ func TestDiffs(t *testing.T) {
 		{"printf 'a\nb\n' >etc/f", `file content: "a\nc\n"`, " a\n-b\n+c\n"},
 		{"printf 'a\nhunter\n' >etc/f; chmod 640 etc/f", `file content: "a\nc\n"`, " a\n-(hidden)\n+c\n"},
 		{"echo hunter >etc/f; chmod 750 etc", `line line: c`, " (hidden)\n+c\n"},
-		{"echo db_password=hunter >etc/f", `line line: c`, " (hidden)\n+c\n"},
-		{"echo k=hunter1 >etc/f", `file content: "k={{ssm-secure:/key}}z\n"`, "-(hidden)\n+k=(secret /key)\n+(secret /key)\n+z\n"},
-		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}', mode: '644'`, " (hidden)\n+(hidden)\n+(secret /key)\n+(hidden)\n"},
+		{"printf 'port 81\nhunter\n' >etc/f; chmod 640 etc/f", `file content: "port 80\n"`, "-port 81\n-(hidden)\n+port 80\n"},
+		{"echo db_passwd=hunter >etc/f", `line line: c`, " db_passwd=(hidden)\n+c\n"},
+		{
+			"printf 'bindpw hunter\nstats auth admin:hunter\nREDIS_AUTH=hunter\n' >etc/f", `file content: "x\n"`,
+			"-bindpw (hidden)\n-(hidden)\n-REDIS_AUTH=(hidden)\n+x\n",
+		},
+		{"echo k=hunter1 >etc/f", `file content: "k={{ssm-secure:/key}}z\n"`, "-k=(hidden)\n+k=(secret /key)\n+(secret /key)\n+z\n"},
+		{"printf 'a\r\n' >etc/f", `block block: "{{ssm-secure:/key}}", marker: '{mark}', mode: '644'`, " (hidden)\n+BEGIN\r\n+(secret /key)\n+END\r\n"},
+		{"printf 'a\n-----BEGIN EC PRIVATE KEY-----\nhunter\n-----END EC PRIVATE KEY-----\n' >etc/f", `file content: "b\n"`, "-a\n-(hidden)\n+b\n"},
 		{"", `file content: "a\n-----BEGIN EC PRIVATE KEY-----\nhunter\n-----END EC PRIVATE KEY-----\nb\n"`, "+a\n+(hidden)\n+b\n"},
 		{"echo a >etc/f", `file content: b, diff: false`, ""},
 	} {
@@ -68,6 +74,38 @@ func TestDiffs(t *testing.T) {
 	r := newSiteRig(t, "") // apply detects a secret that the second version reveals
 	r.succeeds("file path: @/f, mode: '644', content: '{{ssm-secure:/key}}'")
 	r.succeeds("file path: @/f, content: gone")
+}
+
+// The host no longer knows the value that the file has, and it is too short to be masked.
+func TestDriftHidesOnlyTheSecret(t *testing.T) {
+	const step = `file path: @/f, content: "port = 80\ndsn = app:{{ssm-secure:/db}}@db1\nmode = a\n"`
+	for _, c := range []struct{ edit, want string }{
+		{"", " port = 80\n-dsn = (hidden)\n+dsn = app:(secret /db)@db1\n mode = a\n"},
+		{"s/80/81/; s/db1/db2/", "-port = 81\n-dsn = (hidden)\n+port = 80\n+dsn = app:(secret /db)@db1\n mode = a\n"},
+		{"s/dsn/url/", " port = 80\n-(hidden)\n+dsn = app:(secret /db)@db1\n mode = a\n"},
+		{"$a debug = on", " port = 80\n-dsn = (hidden)\n+dsn = app:(secret /db)@db1\n mode = a\n-debug = on\n"},
+		{"$a copy = Qx7", " port = 80\n-dsn = (hidden)\n+dsn = app:(secret /db)@db1\n mode = a\n-(hidden)\n"},
+		{"$a # dsn = app:Zz9@db1", " port = 80\n-dsn = (hidden)\n+dsn = app:(secret /db)@db1\n mode = a\n-# dsn = (hidden)\n"},
+	} {
+		r := newSiteRig(t, "")
+		r.secrets["/db"] = "Qx7"
+		r.succeeds(step)
+		r.sh("sed -i '" + c.edit + "' etc/f")
+		r.secrets["/db"] = "rotated-value"
+
+		got := r.succeeds(step)
+
+		if _, diff, _ := strings.Cut(got.stderr, " @@\n"); diff != c.want {
+			t.Errorf("after %q: got %q, want %q", c.edit, diff, c.want)
+		}
+	}
+}
+
+func TestFailedValidationHidesOnlyTheSecret(t *testing.T) {
+	r := newSiteRig(t, "")
+	r.secrets["/db"] = "Qx7"
+	r.fails("code 1: unknown directive: listn ***",
+		`file path: @/f, content: 'listn {{ssm-secure:/db}}', validate: 'echo unknown directive: $(cat %s); false'`)
 }
 
 func TestEdits(t *testing.T) {

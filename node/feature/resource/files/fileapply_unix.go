@@ -89,11 +89,8 @@ func (f *fileSpec) runValidation(ctx context.Context, s *fileStep, path string) 
 	}
 
 	e, rejected := errors.AsType[*converge.ExitError](err)
-	switch {
-	case !rejected:
+	if !rejected {
 		return err
-	case f.secret:
-		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.Code)
 	}
 	output := strings.ReplaceAll(stdout+e.Stderr, path, f.path) // name the real file, not its copy
 	return fmt.Errorf("not changed: %w", s.reportFailedCheck(ctx, "validate", e.Code, output))
