@@ -109,5 +109,8 @@ func export(env *cmdenv.Env, c *cli.Context) error {
 	if x.Incomplete {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
+	if x.Masked {
+		return cmdenv.ExitError(cmdenv.ExitPart)
+	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,6 +15,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -28,6 +30,7 @@ type outputPrinter struct {
 	raw      bool                  // do not escape the output
 	prefixed bool                  // each line starts with the host name
 	altered  remoterun.Alterations // what formatting has changed, to report at the end
+	masked   []string              // likewise, the hosts that have masked a secret
 }
 
 // printStored implements "command output COMMAND NODE...".
@@ -50,7 +53,9 @@ func printStored(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.C
 	}
 
 	corrupted := remoterun.ReportAlterations(p.env, &p.altered, id)
-	if corrupted && err == nil {
+	remoterun.ReportMasking(p.env, p.masked)
+	inexact := len(p.masked) > 0 && remoterun.CopiesOutput(p.env)
+	if (corrupted || inexact) && err == nil {
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return err
@@ -117,6 +122,15 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 	if output.Running {
 		fmt.Fprintf(p.env.Err, "%s is still running; follow it with: fleet command attach %s\n", name, req.CommandId)
 		return cmdenv.ExitError(cmdenv.ExitPart)
+	}
+	if strings.Contains(output.Text, mask.Replacement) { // the code is that of all steps
+		masked, err := run.ResultHas(ctx, p.api, req.CommandId, n.InstanceId, remoterun.MaskedCodes[req.Stream])
+		if err != nil {
+			return err
+		}
+		if masked {
+			p.masked = append(p.masked, name)
+		}
 	}
 	if kept := uint64(len(output.Text)); kept < output.Total {
 		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, display.Size(kept), display.Size(output.Total))

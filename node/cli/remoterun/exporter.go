@@ -28,6 +28,7 @@ type Exporter struct {
 	Detail     *run.Detail
 	Answers    *run.Answers
 	Incomplete bool // some output could not be read, or is binary and was not exported exactly
+	Masked     bool // a host has masked a secret in its stdout
 }
 
 // fetchFullOutput returns an invocation with its full output, and reports unreadable streams on stderr.
@@ -44,6 +45,11 @@ func (x *Exporter) fetchForExport(i fleet.InvocationEvent) (fleet.InvocationEven
 	i, err := x.fetchFullOutput(x.C.Context, i)
 	if err != nil {
 		return i, err
+	}
+
+	if i.Has(fleet.StdoutMasked) || i.Has(fleet.StderrMasked) {
+		ReportMasking(x.Env, []string{nameOf(i)})
+		x.Masked = x.Masked || i.Has(fleet.StdoutMasked)
 	}
 
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {

@@ -65,6 +65,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 	})
 	// Output is escaped for safety, which can corrupt binary data. Report that even if printing failed.
 	corrupted := ReportAlterations(v.env, &a.altered, a.Command)
+	masked := v.reportMasking()
 
 	switch {
 	case printErr != nil:
@@ -73,7 +74,7 @@ func (v *viewer) finish(began time.Time, waitErr error) error {
 		return reportDetached(v.env, a, waitErr)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return cmdenv.ExitError(cmdenv.ExitSome)
-	case a.incomplete, corrupted, a.OmittedSteps():
+	case a.incomplete, corrupted, masked, a.OmittedSteps():
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return nil

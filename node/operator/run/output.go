@@ -72,13 +72,18 @@ func Unfinished(ctx context.Context, api *client.Client, id fleet.CommandID, hos
 
 // WasCut reports whether a host stopped reading output that a background process held open.
 func WasCut(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID) (bool, error) {
+	return ResultHas(ctx, api, id, host, fleet.OutputCut)
+}
+
+// ResultHas reports whether a host's result has a reason code, such as fleet.StdoutMasked.
+func ResultHas(ctx context.Context, api *client.Client, id fleet.CommandID, host fleet.NodeID, code fleet.ReasonCode) (bool, error) {
 	var page ssm.ListCommandInvocationsResult
 	req := ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(host)}
 	err := ops.ListCommandInvocations.Call(ctx, api, req, &page)
 	if err != nil || len(page.CommandInvocations) == 0 {
 		return false, err
 	}
-	return fleet.InvocationHas(&page.CommandInvocations[0], fleet.OutputCut), nil
+	return fleet.InvocationHas(&page.CommandInvocations[0], code), nil
 }
 
 // Copy writes the stored output of a stream to w. total is the number of bytes that the host produced.
