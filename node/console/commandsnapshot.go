@@ -50,6 +50,7 @@ type commandGroup struct {
 	Name                        string // name of the Example host
 	State, Outcome, OutputError string
 	Stdout, Stderr              commandText
+	Masked                      bool // the hosts have replaced a secret in the output
 }
 
 func commandHostsOf(names []string) hostSet { return hostSetOf(names, commandMaxSet) }
@@ -162,6 +163,7 @@ func commandGroupOf(g run.Group) commandGroup {
 		OutputError: example.OutputError,
 		Stdout:      text(example.Stdout),
 		Stderr:      text(example.Stderr),
+		Masked:      example.Has(fleet.StdoutMasked) || example.Has(fleet.StderrMasked),
 	}
 }
 

@@ -157,6 +157,7 @@ function Group({ group, live, onOpen }: { group: CommandGroup; live?: boolean; o
         </Status>
       </header>
       {group.OutputError && <Notice>{group.OutputError}</Notice>}
+      {group.Masked && <p class="muted">Secrets in this output were replaced with ***.</p>}
       {silent && <p class="muted">No output{live && " yet"}</p>}
       {group.Stdout.Total > 0 && <StreamOutput name="stdout" output={group.Stdout} live={live} onOpen={onOpen} />}
       {group.Stderr.Total > 0 && <StreamOutput name="stderr" output={group.Stderr} live={live} onOpen={onOpen} />}
