@@ -36,11 +36,12 @@ type place struct {
 // newMatcher indexes patterns of at least gramSize bytes. It reorders them.
 func newMatcher(patterns [][]byte) *matcher {
 	slices.SortFunc(patterns, bytes.Compare)
-	m := &matcher{patterns: slices.CompactFunc(patterns, bytes.Equal), stride: maxStride, places: map[uint32][]place{}}
+	m := &matcher{patterns: slices.CompactFunc(patterns, bytes.Equal), stride: maxStride}
 	for _, pattern := range m.patterns {
 		m.stride = min(m.stride, len(pattern)-gramSize+1)
 	}
 
+	m.places = make(map[uint32][]place, len(m.patterns)*m.stride)
 	for offset := m.stride - 1; offset >= 0; offset-- {
 		for _, pattern := range m.patterns {
 			gram := gramAt(pattern, offset)

@@ -5,6 +5,9 @@ import (
 	"sync"
 )
 
+// seam is how many bytes of a write are first joined to what was held back.
+const seam = 32
+
 // A Writer replaces the secrets in a stream. A secret can span several writes, so the Writer holds back
 // the end of the stream for as long as that is the beginning of one. Secrets that overlap get one
 // replacement: with "abcd" and "cdef", "xabcdefy" becomes "x***y". It is safe for concurrent use.
@@ -27,13 +30,20 @@ func (w *Writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	text := p
-	if len(w.held) > 0 {
-		w.held = append(w.held, p...)
-		text = w.held
-	}
 	const more = true
-	return len(p), w.emit(text, more)
+	if len(w.held) == 0 {
+		return len(p), w.emit(p, more)
+	}
+
+	// The first bytes of p normally decide about what was held back, so the rest needs no copy.
+	head := min(len(p), seam)
+	if err := w.emit(append(w.held, p[:head]...), more); err != nil || head == len(p) {
+		return len(p), err
+	}
+	if len(w.held) > head {
+		return len(p), w.emit(append(w.held, p[head:]...), more)
+	}
+	return len(p), w.emit(p[head-len(w.held):], more)
 }
 
 // Flush writes what was held back.
