@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"io"
+	"slices"
 )
 
 // Capture limits how many bytes Output keeps of each stream.
@@ -38,7 +39,9 @@ func (b *Buffer) Write(p []byte) (int, error) {
 		b.Truncated = true
 	}
 	if b.Tail {
-		b.Bytes = append(b.Bytes, p...)[over:]
+		// Reuse the array: with long output, collecting a new one for each write costs more than the copy.
+		dropped := min(over, len(b.Bytes))
+		b.Bytes = append(slices.Delete(b.Bytes, 0, dropped), p[over-dropped:]...)
 	} else {
 		b.Bytes = append(b.Bytes, p[:len(p)-over]...)
 	}
