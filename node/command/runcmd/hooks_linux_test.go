@@ -76,7 +76,7 @@ func TestHooksSurroundOnlyAChange(t *testing.T) {
 
 func TestHooksRequireRoot(t *testing.T) {
 	var hooks notedHooks
-	j := &job{ticket: &ticket.Ticket{RunAs: "app"}}
+	j := &job{masking: &masking{}, ticket: &ticket.Ticket{RunAs: "app"}}
 	result := new(Runner).runDocument(t.Context(), t.Context(), nil, j, nil, &hooks)
 	if result.whole.State != fleet.Failed || hooks.calls != "" {
 		t.Errorf("got %+v, with the calls %q", result.whole, hooks.calls)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -222,10 +223,11 @@ func TestLocalRunIsMasked(t *testing.T) {
 }
 
 // BenchmarkMaskedOutput runs a command that prints 100 MB under a keeper, alternately without and with
-// granted secrets. It reports the ratio of the fastest runs, which other load disturbs least.
+// granted secrets. It reports the ratios of the medians, of elapsed time and of all processes' CPU time.
 func BenchmarkMaskedOutput(b *testing.B) {
 	configure := withKeepers(b)
 	random := rand.New(rand.NewPCG(1, 0))
+
 	var log []byte
 	for len(log) < 100e6 {
 		log = fmt.Appendf(log, "level=info msg=\"request served\" id=%016x status=200 bytes=%d\n", random.Uint64(), random.IntN(1e6))
@@ -233,7 +235,7 @@ func BenchmarkMaskedOutput(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "log")
 	testcheck.NoError(b, os.WriteFile(path, log, 0o600))
 
-	for _, c := range []struct{ secrets, length int }{{1, 4}, {1, 8}, {1, 16}, {500, 16}, {500, 40}} {
+	for _, c := range []struct{ secrets, length int }{{1, 4}, {1, 8}, {1, 12}, {1, 16}, {500, 16}, {500, 40}} {
 		b.Run(fmt.Sprintf("%d secrets of %d bytes", c.secrets, c.length), func(b *testing.B) {
 			secrets := make([][]byte, c.secrets)
 			for i := range secrets {
@@ -242,27 +244,47 @@ func BenchmarkMaskedOutput(b *testing.B) {
 				}
 			}
 
-			w, g, sent := newWorld(time.Now()), &grants{}, 0
+			w, g, sent := newWorld(time.Now()), &grants{}, 0 // its tickets are valid for a minute
 			h := w.newHost(b, b.TempDir(), func(c *Config) { configure(c); c.WatchSecrets = g.watch })
 			h.start()
-			run := func(secrets [][]byte) time.Duration {
+			run := func(secrets [][]byte, record *timings) {
 				g.secrets = secrets
 				sent++
-				began := time.Now()
+				began, cpuBefore := time.Now(), cpuTime(b)
 				h.deliver(b, w.delivery(w.shell(sent, "cat "+path)))
 				if _, details := h.reports(b, sent); details[sent-1].Steps[0].Stdout.Total < 99e6 {
 					b.Fatalf("the command printed too little: %+v", details[sent-1])
 				}
-				return time.Since(began)
+				record.elapsed = append(record.elapsed, time.Since(began))
+
+				time.Sleep(100 * time.Millisecond) // the keeper counts once it has been reaped
+				record.cpu = append(record.cpu, cpuTime(b)-cpuBefore)
 			}
 
-			plain, masked := time.Hour, time.Hour
+			var plain, masked timings
 			for b.Loop() {
-				plain = min(plain, run(nil))
-				masked = min(masked, run(secrets))
+				run(nil, &plain)
+				run(secrets, &masked)
 			}
-			b.ReportMetric(plain.Seconds()*1000, "plain-ms")
-			b.ReportMetric(masked.Seconds()/plain.Seconds(), "masked/plain")
+			b.ReportMetric(medianSeconds(masked.elapsed)/medianSeconds(plain.elapsed), "elapsed-ratio")
+			b.ReportMetric(medianSeconds(masked.cpu)/medianSeconds(plain.cpu), "cpu-ratio")
+			b.ReportMetric(medianSeconds(plain.cpu), "plain-cpu-s")
 		})
 	}
+}
+
+type timings struct{ elapsed, cpu []time.Duration }
+
+func medianSeconds(all []time.Duration) float64 {
+	return slices.Sorted(slices.Values(all))[len(all)/2].Seconds()
+}
+
+// cpuTime returns the time that this process and its reaped descendants have used.
+func cpuTime(b *testing.B) (total time.Duration) {
+	for _, who := range []int{syscall.RUSAGE_SELF, syscall.RUSAGE_CHILDREN} {
+		var usage syscall.Rusage
+		testcheck.NoError(b, syscall.Getrusage(who, &usage))
+		total += time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+	}
+	return total
 }
