@@ -41,9 +41,10 @@ type secretVersion struct {
 // Mask replaces values in the output and reasons of this step and later ones. Call it before a process
 // can print them. Secrets from OpenSecrets and in a process's environment are masked without it.
 func (t *Task) Mask(values ...[]byte) {
-	if t.masking != nil {
-		t.masking.secrets.Add(values...)
+	if t.masking == nil { // no Runner made the task
+		t.masking = &masking{}
 	}
+	t.masking.secrets.Add(values...)
 }
 
 // Masked returns text with the command's secrets replaced.
