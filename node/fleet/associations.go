@@ -101,6 +101,9 @@ type AssociationRun struct {
 	Reason    string     `json:"Reason,omitempty" msgpack:"r,omitempty"`
 	Changes   []string   `json:"Changes,omitempty" msgpack:"g,omitempty"` // changes made, or drift found by a check
 	Output    string     `json:"Output,omitempty" msgpack:"t,omitempty"`  // the end of stdout and stderr
+
+	// OutputHidden is set if the caller may not read the output. Output then says who may.
+	OutputHidden bool `json:"OutputHidden,omitempty" msgpack:"-"`
 }
 
 // DescribeAssociationsRequest asks for the state of associations. DescribeDefinitions returns their content.

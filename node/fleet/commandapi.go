@@ -70,6 +70,9 @@ type InvocationEvent struct {
 	Stderr        OutputText `json:"Stderr"`
 	OutputError   string     `json:"OutputError,omitempty"` // why the output is missing
 
+	// OutputHidden is set if the caller may not read the output. OutputError then says who may.
+	OutputHidden bool `json:"OutputHidden,omitempty"`
+
 	// Deadline is when a host that has started, or was released, times out.
 	Deadline Instant `json:"Deadline,omitempty"`
 

@@ -145,6 +145,9 @@ type RunView struct {
 	Variables  map[string][]string `json:"Variables,omitempty"`
 	Outputs    map[string][]string `json:"Outputs,omitempty"` // the outputs that the runbook declares, keyed by STEP.OUTPUT
 	Lists      []string            `json:"Lists,omitempty"`   // the values that are lists, as NAME, variable:NAME or STEP.OUTPUT
+
+	// OutputHidden is set if some values, here and in the steps, are replaced by HiddenOutput.
+	OutputHidden bool `json:"OutputHidden,omitempty"`
 }
 
 // DescribeRunbooksRequest asks for the state of runbooks. DescribeDefinitions returns their content.

@@ -193,6 +193,9 @@ type CommandInvocation struct {
 	CommandPlugins    []CommandPlugin `json:"CommandPlugins"`        // empty unless Details was asked for
 
 	ReasonCodes []string `json:"ReasonCodes,omitempty"` // a fleet extension: the codes of TraceOutput
+
+	// OutputHidden is a fleet extension. If it is set, the Output of each plugin says who may read the output.
+	OutputHidden bool `json:"OutputHidden,omitempty"`
 }
 
 // CommandPlugin is one step of a document on one node.

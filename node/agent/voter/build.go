@@ -181,6 +181,7 @@ func (v *Voter) buildFeatures() {
 	v.notifier = notifier.New(v, notifier.Config{
 		OpenSecret:  v.keyring.Open,
 		Visible:     scope.VisibleEvents,
+		ReadsOutput: scope.OutputReader,
 		NewSink:     sinks.New,
 		PatchReport: v.patchReport,
 		Outage:      v.outage,

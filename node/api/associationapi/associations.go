@@ -276,7 +276,7 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	if err != nil {
 		return nil, err
 	}
-	if !c.Scope.ReadsRuns(req.Name, d.Newest().N, n.ID) {
+	if !c.Scope.SeesRuns(req.Name, d.Newest().N, n.ID) {
 		return nil, c.Scope.Outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
 	}
 
@@ -299,16 +299,22 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
 	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
 		sanitizeRun(&run)
-
-		// The permission check above covered only the newest version, and this run may be of another.
-		if !c.Scope.ReadsRuns(req.Name, run.Version, n.ID) {
-			run.Reason = scope.HiddenName
-			run.Changes = nil
-			run.Output = ""
+		if !c.Scope.ReadsRunOutput(req.Name, run.Version, n.ID) {
+			hideOutput(&run)
 		}
 		result.Runs = append(result.Runs, run)
 	}
 	return result, nil
+}
+
+// hideOutput removes from a run what it printed, and the texts that can quote that.
+func hideOutput(run *fleet.AssociationRun) {
+	run.OutputHidden = true
+	run.Output = fleet.WhyOutputIsHidden
+	run.Reason = scope.HideRunReason(run.Status, run.Reason)
+	if len(run.Changes) > 0 {
+		run.Changes = []string{fleet.HiddenOutput}
+	}
 }
 
 // findAssociation returns a visible association. name must not be empty, which would match all.

@@ -109,8 +109,8 @@ func (h *Handlers) askHost(ctx context.Context, e *evidence, id fleet.NodeID, na
 func hideReasons(sc *scope.Scope, name string, results []fleet.HostExecutionResult) {
 	for i := range results {
 		r := &results[i]
-		if r.Started != 0 && r.Reason != "" && !sc.ReadsRuns(name, r.Version, r.InstanceId) {
-			r.Reason = scope.HiddenName
+		if r.Started != 0 && !sc.ReadsRunOutput(name, r.Version, r.InstanceId) {
+			r.Reason = scope.HideRunReason(r.Status, r.Reason)
 		}
 	}
 }

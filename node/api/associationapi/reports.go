@@ -18,7 +18,7 @@ import (
 func (e *evidence) reports(ctx context.Context, name string) (map[fleet.NodeID]inventorydb.AssociationReport, error) {
 	active := e.active[name]
 	if active == nil || active.Association.Runbook == "" {
-		return e.inventoryDB.AssociationReports(ctx, name)
+		return e.hostReports(ctx, name)
 	}
 
 	reports := map[fleet.NodeID]inventorydb.AssociationReport{}
@@ -48,6 +48,16 @@ func (e *evidence) reports(ctx context.Context, name string) (map[fleet.NodeID]i
 		reports[id] = report
 	}
 	return reports, nil
+}
+
+// hostReports returns the hosts' own reports, without the output that the caller may not read.
+func (e *evidence) hostReports(ctx context.Context, name string) (map[fleet.NodeID]inventorydb.AssociationReport, error) {
+	reports, err := e.inventoryDB.AssociationReports(ctx, name)
+	for id, report := range reports {
+		report.Reason, report.Changes = e.scope.RunTexts(name, id, report)
+		reports[id] = report
+	}
+	return reports, err
 }
 
 // onlyUpdatesSSMAgent reports whether an association that follows SSM runs AWS-UpdateSSMAgent. Hosts

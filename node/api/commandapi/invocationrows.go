@@ -19,6 +19,19 @@ type row struct {
 	cmd        *fleet.Command
 	inv        *fleet.Invocation
 	archiveErr error // set if the archived result cannot be read; inv then has only its Index
+
+	readsOutput bool // the caller may read the output
+}
+
+// newRow returns an invocation as the caller may read it.
+func newRow(sc *scope.Scope, cmd *fleet.Command, inv *fleet.Invocation) row {
+	r := row{cmd: cmd, inv: inv}
+	r.readsOutput = sc.ReadsOutput(cmd, r.node())
+	if inv.Reason != "" && sc.HidesReason(cmd, r.node(), inv.State.Details()) {
+		r.inv = new(*inv)
+		r.inv.Reason = fleet.HiddenOutput
+	}
+	return r
 }
 
 // status returns the SSM status, or "" if it is unknown.
@@ -89,7 +102,7 @@ func (h *Handlers) invocations(ctx context.Context, sc *scope.Scope, store *stat
 				continue
 			}
 			for index := range visibleTargets(sc, cmd, from, node) {
-				r := h.readRow(ctx, store, cmd, index)
+				r := h.readRow(ctx, sc, cmd, index)
 				if r.inv != nil && !yield(r) {
 					return
 				}
@@ -120,12 +133,17 @@ func visibleTargets(sc *scope.Scope, cmd *fleet.Command, from *position, node fl
 
 // readRow returns the invocation of one target. If its archive cannot be read, the row has that
 // error and an empty invocation, so that a list can still name the host.
-func (h *Handlers) readRow(ctx context.Context, store *state.Store, cmd *fleet.Command, index uint32) row {
-	inv, err := h.invocation(ctx, store, cmd, index)
-	if err != nil {
-		return row{cmd: cmd, inv: &fleet.Invocation{Index: index}, archiveErr: err}
+func (h *Handlers) readRow(ctx context.Context, sc *scope.Scope, cmd *fleet.Command, index uint32) row {
+	inv, err := h.invocation(ctx, sc.Store, cmd, index)
+	switch {
+	case err != nil:
+		r := newRow(sc, cmd, &fleet.Invocation{Index: index})
+		r.archiveErr = err
+		return r
+	case inv == nil:
+		return row{}
 	}
-	return row{cmd: cmd, inv: inv}
+	return newRow(sc, cmd, inv)
 }
 
 // targetRange returns the half-open range of the indexes of a command's targets that come after

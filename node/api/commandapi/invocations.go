@@ -91,6 +91,7 @@ func anyStatusMatches(cmd *fleet.Command, matches func(cmd *fleet.Command, statu
 
 func invocationView(sc *scope.Scope, store *state.Store, r row) ssm.CommandInvocation {
 	v := ssmview.Invocation(r.cmd, r.inv, clusterview.HostName(store, r.node()))
+	v.OutputHidden = !r.readsOutput
 	if r.archiveErr != nil {
 		v.Status, v.StatusDetails = "", ""
 		v.TraceOutput = outputError(r.archiveErr)

@@ -55,17 +55,6 @@ func (h *Handlers) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r r
 
 	for i := range f.detail.Steps {
 		step := &f.detail.Steps[i]
-		// Read one more than the limit, so that joinOutput sees that stdout was cut.
-		stdout, _, stdoutErr := h.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1)
-		stderr, _, stderrErr := h.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
-		output := joinOutput(stdout, cmp.Or(stderr, startFailure(step)))
-		if err := cmp.Or(stdoutErr, stderrErr); err != nil {
-			output = outputError(err)
-		}
-		if step.Skipped && output == "" { // as in SSM, its status is Success, so only this tells it apart
-			output = "Step execution " + step.Reason // which starts with "skipped: "
-		}
-
 		v.CommandPlugins = append(v.CommandPlugins, ssm.CommandPlugin{
 			Name:                   step.Name,
 			Status:                 step.State.Status(),
@@ -73,15 +62,35 @@ func (h *Handlers) addPlugins(ctx context.Context, v *ssm.CommandInvocation, r r
 			ResponseCode:           int(step.Code),
 			ResponseStartDateTime:  ssm.TimeOf(step.Started),
 			ResponseFinishDateTime: ssm.TimeOf(step.Ended),
-			Output:                 output,
+			Output:                 h.pluginOutput(ctx, r, step),
 		})
 	}
+}
+
+// pluginOutput returns the start of a step's stdout and stderr, or why that is missing.
+func (h *Handlers) pluginOutput(ctx context.Context, r row, step *runcmd.StepDetail) string {
+	if !r.readsOutput {
+		return fleet.WhyOutputIsHidden
+	}
+
+	// Read one more than the limit, so that joinOutput sees that stdout was cut.
+	stdout, _, stdoutErr := h.streamText(ctx, r.node(), &step.Stdout, ssm.MaxPluginOutput+1)
+	stderr, _, stderrErr := h.streamText(ctx, r.node(), &step.Stderr, ssm.MaxPluginOutput)
+	if err := cmp.Or(stdoutErr, stderrErr); err != nil {
+		return outputError(err)
+	}
+
+	output := joinOutput(stdout, cmp.Or(stderr, startFailure(step)))
+	if step.Skipped && output == "" { // as in SSM, its status is Success, so only this tells it apart
+		return "Step execution " + step.Reason // which starts with "skipped: "
+	}
+	return output
 }
 
 // GetCommandInvocation returns the result of one step on one host, with the start of its output.
 func (h *Handlers) GetCommandInvocation(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *ssm.GetCommandInvocationRequest) (*ssm.GetCommandInvocationResult, error) {
-	r, err := h.findInvocation(ctx, c.Scope, store, req.CommandId, req.InstanceId)
+	r, err := h.findOutput(ctx, c.Scope, store, req.CommandId, req.InstanceId)
 	if err != nil {
 		return nil, err
 	}
@@ -131,9 +140,9 @@ func startFailure(step *runcmd.StepDetail) string {
 	return ""
 }
 
-// findInvocation looks up one invocation. Every not-found case returns SSM's
+// findOutput looks up one invocation whose output the caller may read. Every not-found case returns SSM's
 // InvocationDoesNotExist, which clients retry.
-func (h *Handlers) findInvocation(ctx context.Context, sc *scope.Scope, store *state.Store, command, instance string) (row, error) {
+func (h *Handlers) findOutput(ctx context.Context, sc *scope.Scope, store *state.Store, command, instance string) (row, error) {
 	id, err := fleet.ParseCommandID(command)
 	if err != nil {
 		return row{}, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidCommandId, "%v", err)
@@ -144,13 +153,17 @@ func (h *Handlers) findInvocation(ctx context.Context, sc *scope.Scope, store *s
 	}
 
 	if p := sc.PortionOf(store.Command(id)); p != nil && p.Has(node) {
+		if !sc.ReadsOutput(p.Command, node) {
+			return row{}, fleet.OutputDenied()
+		}
+
 		i, _ := state.TargetIndex(p.Command, node)
 		inv, err := h.invocation(ctx, store, p.Command, i)
 		if err != nil {
 			return row{}, err
 		}
 		if inv != nil {
-			return row{cmd: p.Command, inv: inv}, nil
+			return newRow(sc, p.Command, inv), nil
 		}
 	}
 	return row{}, fleet.CodeErrorf(fleet.NotFound, ssm.InvocationDoesNotExist, "command %s was not sent to %s", id, node)

@@ -115,6 +115,9 @@ func (l *live) update(ctx context.Context, store *state.Store, changed []row) (o
 // updateHost starts a target's goroutine if it needs one, and hands over the result once there is
 // one. It reports whether that goroutine will send the event for r.
 func (l *live) updateHost(ctx context.Context, store *state.Store, r row) (sendsResult bool) {
+	if !r.readsOutput {
+		return false
+	}
 	if ids := l.w.req.Live.InstanceIds; len(ids) > 0 && !slices.Contains(ids, r.node()) {
 		return false // the client wants live output only from other hosts
 	}

@@ -136,7 +136,7 @@ func (h *Handlers) GetCommandOutput(ctx context.Context, c *apicall.Call, req *f
 	if err := c.ReadScope(ctx); err != nil {
 		return err
 	}
-	r, err := h.findInvocation(ctx, c.Scope, c.Scope.Store, string(req.CommandId), string(req.InstanceId))
+	r, err := h.findOutput(ctx, c.Scope, c.Scope.Store, string(req.CommandId), string(req.InstanceId))
 	if err != nil {
 		return err
 	}

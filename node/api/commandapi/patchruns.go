@@ -105,6 +105,9 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 		if !readsCommand && host.Cause != "" {
 			host.Cause = "your roles do not allow reading the command"
 		}
+		if readsCommand && host.Outcome == fleet.PatchFailed && sc.HidesReason(p.Command, host.InstanceId, fleet.Failed.Details()) {
+			host.Cause = fleet.HiddenOutput
+		}
 		host.Name = cmp.Or(clusterview.HostName(store, host.InstanceId), string(host.InstanceId))
 
 		// These texts can refer to other hosts, which are named only if the caller may see them.

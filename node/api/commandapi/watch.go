@@ -60,6 +60,7 @@ func (h *Handlers) WatchCommand(ctx context.Context, c *apicall.Call, req *fleet
 		call:     c,
 		req:      req,
 		targets:  p.Targets,
+		hidden:   c.Scope.HiddenOutputs(p),
 		sent:     make([]fleet.InvocationState, len(p.Command.Targets)),
 	}
 	if req.Live != nil {
@@ -103,6 +104,7 @@ type watcher struct {
 	tick       *time.Ticker            // paces the heartbeats
 
 	targets []fleet.NodeID // targets that were visible when the stream started
+	hidden  []fleet.NodeID // those of them whose output was hidden
 
 	writing sync.Mutex // serializes writes
 }
@@ -168,28 +170,28 @@ func (w *watcher) recheckAndHeartbeat(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := w.portion(store); err != nil {
+	if _, _, err := w.portion(store); err != nil {
 		return err
 	}
 	return w.write([]byte(": alive\n\n"))
 }
 
 // portion returns the part of the command that the caller may read in store. It fails if the
-// visible targets have changed. That ends the stream and its live output, and the client
-// reconnects.
-func (w *watcher) portion(store *state.Store) (*scope.Portion, error) {
+// visible targets have changed, or those with visible output. That ends the stream and its live
+// output, and the client reconnects.
+func (w *watcher) portion(store *state.Store) (*scope.Scope, *scope.Portion, error) {
 	s, err := w.call.ScopeIn(store)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	cmd := store.Command(w.req.CommandId)
 	if cmd == nil {
-		return nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
+		return nil, nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
 	}
 
 	p := s.PortionOf(cmd)
 	if p == nil {
-		return nil, policy.Denied("operator %q may no longer read command %s", s.By.Name, cmd.ID)
+		return nil, nil, policy.Denied("operator %q may no longer read command %s", s.By.Name, cmd.ID)
 	}
 
 	// A command's targets never change, so if none is hidden, comparing their number is enough.
@@ -197,19 +199,19 @@ func (w *watcher) portion(store *state.Store) (*scope.Portion, error) {
 	if p.HidesTargets() {
 		unchanged = slices.Equal(p.Targets, w.targets)
 	}
-	if !unchanged {
-		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.By.Name)
+	if !unchanged || !slices.Equal(s.HiddenOutputs(p), w.hidden) {
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.By.Name)
 	}
-	return p, nil
+	return s, p, nil
 }
 
 // report sends the changes since the last report, and returns whether the command has ended.
 func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, err error) {
-	p, err := w.portion(store)
+	sc, p, err := w.portion(store)
 	if err != nil {
 		return false, err
 	}
-	changed, cmd, err := w.changes(ctx, store, p)
+	changed, cmd, err := w.changes(ctx, sc, p)
 	if err != nil {
 		return false, err
 	}
@@ -231,25 +233,25 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 
 // changes returns the visible rows whose state has not been sent, and the command with the counts of
 // all visible rows.
-func (w *watcher) changes(ctx context.Context, store *state.Store, p *scope.Portion) (changed []row, _ *fleet.Command, _ error) {
+func (w *watcher) changes(ctx context.Context, sc *scope.Scope, p *scope.Portion) (changed []row, _ *fleet.Command, _ error) {
 	// Usually the rows can be read in place. A copy of 10,000 takes over a megabyte for each report.
 	archived := p.Command.History != nil
 	if !archived && !p.HidesTargets() {
-		for inv := range store.EachInvocation(p.Command.ID) {
+		for inv := range sc.Store.EachInvocation(p.Command.ID) {
 			if w.isUnsent(inv) {
-				changed = append(changed, row{cmd: p.Command, inv: new(*inv)})
+				changed = append(changed, newRow(sc, p.Command, new(*inv)))
 			}
 		}
 		return changed, p.Command, nil
 	}
 
-	rows, err := w.handlers.rows(ctx, store, p)
+	rows, err := w.handlers.rows(ctx, sc.Store, p)
 	if err != nil {
 		return nil, nil, err
 	}
 	for i := range rows {
 		if inv := &rows[i]; w.isUnsent(inv) {
-			changed = append(changed, row{cmd: p.Command, inv: inv})
+			changed = append(changed, newRow(sc, p.Command, inv))
 		}
 	}
 	return changed, p.Counted(rows), nil

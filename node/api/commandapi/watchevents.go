@@ -35,7 +35,7 @@ func (w *watcher) prefetchDetails(ctx context.Context, rows []row) {
 
 	var details []fleet.Digest
 	for _, r := range rows {
-		if !r.inv.Detail.IsZero() {
+		if r.readsOutput && !r.inv.Detail.IsZero() {
 			details = append(details, r.inv.Detail)
 		}
 	}
@@ -52,7 +52,7 @@ func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []
 	var all sync.WaitGroup
 	for i, r := range rows {
 		events[i] = w.event(store, r)
-		if w.req.Output && !r.inv.Detail.IsZero() {
+		if w.req.Output && r.readsOutput && !r.inv.Detail.IsZero() {
 			all.Go(func() { w.addOutput(ctx, events[i], r) })
 		}
 	}
@@ -72,6 +72,11 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 		Final:         r.inv.State.Final(),
 		Started:       fleet.InstantOf(r.inv.Started),
 		Ended:         fleet.InstantOf(r.inv.Ended),
+	}
+
+	// A host that never started has no output to hide.
+	if mayHaveOutput := r.running() || !r.inv.Detail.IsZero(); mayHaveOutput && !r.readsOutput {
+		e.OutputHidden, e.OutputError = true, fleet.WhyOutputIsHidden
 	}
 
 	if e.Reason == r.inv.Reason { // otherwise it explains a delay

@@ -135,6 +135,9 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		Activated:   e.Activated,
 		Person:      sc.Store.ExecutionPerson(e.ID),
 	}
+	if view.Reason != "" && sc.HidesRunReason(e) {
+		view.Reason = fleet.HiddenOutput
+	}
 	if e.LeftOut != nil {
 		view.LeftOut = sc.VisibleNames(e.LeftOut.Hosts)
 		view.LeftOutCount = e.LeftOut.Count
@@ -181,6 +184,9 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 		Ended:      fleet.InstantOf(step.Ended),
 		ReasonCode: step.ReasonCode,
 		Deadline:   fleet.InstantOf(step.Deadline),
+	}
+	if sc.HidesStepReason(e, &step) {
+		view.Reason = fleet.HiddenOutput
 	}
 	if cmd := sc.Store.Command(step.Command); cmd != nil {
 		view.CommandHidden = sc.PortionOf(cmd) == nil

@@ -3,6 +3,7 @@ package executionapi
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet/node/api/scope"
@@ -65,6 +66,12 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 		return
 	}
 
+	run := e.Run
+	if sc.HidesRunValues(e) {
+		run = withoutOutput(run)
+		view.Run.OutputHidden = true
+	}
+
 	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
 	// Each filter reports whether a value is of its kind, and returns the name under which to show it.
 	outputs := engine.OutputNames(sc.Store.View, &e.Execution)
@@ -72,22 +79,34 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	asVariable := func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") }
 	asOutput := func(name string) (string, bool) { return name, slices.Contains(outputs, name) }
 
-	view.Run.Parameters = engine.FormatRunValues(e.Run, asParameter)
-	view.Run.Variables = engine.FormatRunValues(e.Run, asVariable)
-	view.Run.Outputs = engine.FormatRunValues(e.Run, asOutput)
+	view.Run.Parameters = engine.FormatRunValues(run, asParameter)
+	view.Run.Variables = engine.FormatRunValues(run, asVariable)
+	view.Run.Outputs = engine.FormatRunValues(run, asOutput)
 
 	// Once formatted, a list with one item looks like a string, so tell the client which are lists.
-	for _, v := range e.Run.Values {
+	for _, v := range run.Values {
 		if isList := strings.HasPrefix(v.JSON, "["); isList {
 			view.Run.Lists = append(view.Run.Lists, v.Name)
 		}
 	}
 
-	addStepOutputs(view, e)
+	addStepOutputs(view, run)
+}
+
+// withoutOutput returns a copy of a run in which the values that can contain output say that they are hidden.
+func withoutOutput(run *fleet.Run) *fleet.Run {
+	shown := *run
+	shown.Values = slices.Clone(run.Values)
+	for i, v := range shown.Values {
+		if scope.MayBeOutput(v) {
+			shown.Values[i].JSON = strconv.Quote(fleet.HiddenOutput)
+		}
+	}
+	return &shown
 }
 
 // addStepOutputs gives each step of a run the values that are stored as STEP.NAME.
-func addStepOutputs(view *fleet.ExecutionView, e *state.Execution) {
+func addStepOutputs(view *fleet.ExecutionView, run *fleet.Run) {
 	// A step can run several times. The stored outputs belong to its latest run.
 	seen := map[string]bool{}
 	for i := range slices.Backward(view.Steps) {
@@ -99,7 +118,7 @@ func addStepOutputs(view *fleet.ExecutionView, e *state.Execution) {
 		seen[step.Task] = true
 
 		asStepOutput := func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") }
-		step.Outputs = engine.FormatRunValues(e.Run, asStepOutput)
+		step.Outputs = engine.FormatRunValues(run, asStepOutput)
 	}
 }
 
@@ -121,7 +140,10 @@ func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed
 		return view
 	}
 	view.Obstacle = err.Error()
-	if sc.All { // the caller may read everything
+	if sc.HidesRunValues(e) { // Subject has the run's values
+		view.Subject = ""
+	}
+	if sc.All {
 		return view
 	}
 

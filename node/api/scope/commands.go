@@ -6,6 +6,7 @@ import (
 
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
+	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
@@ -41,7 +42,7 @@ func (s *Scope) commandTest(kind commandKind) func(fleet.NodeID) bool {
 // A Portion is the part of a command that a caller may read.
 type Portion struct {
 	Command *fleet.Command // as stored
-	Whole   bool           // nothing is hidden, not even in the selectors
+	Whole   bool           // nothing is hidden, not even in the selectors or parameters
 	Targets []fleet.NodeID // the visible ones, ascending
 }
 
@@ -64,7 +65,7 @@ func (s *Scope) PortionOf(cmd *fleet.Command) *Portion {
 		return nil
 	}
 	if s.All || s.Sent(cmd) {
-		return &Portion{Command: cmd, Whole: true, Targets: cmd.Targets}
+		return &Portion{Command: cmd, Whole: !s.hidesParameters(cmd), Targets: cmd.Targets}
 	}
 
 	p := &Portion{Command: cmd}
@@ -107,10 +108,16 @@ func (p *Portion) Counted(rows []fleet.Invocation) *fleet.Command {
 	return ssmview.Recounted(p.Command, p.Targets, rows)
 }
 
-// Reduced returns a command without any trace of its hidden targets. If it has some, rows are the
-// invocations of the visible ones.
+// Reduced returns a command without any trace of its hidden targets, or of hidden output. If it has
+// such targets, rows are the invocations of the visible ones.
 func (s *Scope) Reduced(p *Portion, rows []fleet.Invocation) *fleet.Command {
 	cmd := *p.Counted(rows)
+	if s.hidesParameters(p.Command) {
+		cmd.Parameters = wire.MustMarshal(wire.StringMap(hiddenValues(parametersOf(p.Command))))
+	}
+	if s.All {
+		return &cmd
+	}
 
 	// Selectors can reveal hidden hosts and their labels. Keep the values that match a visible target.
 	cmd.Selectors = nil
@@ -126,6 +133,15 @@ func (s *Scope) Reduced(p *Portion, rows []fleet.Invocation) *fleet.Command {
 		}
 	}
 	return &cmd
+}
+
+// hiddenValues returns parameters with the same names, whose values say that they are hidden.
+func hiddenValues(parameters map[string][]string) map[string][]string {
+	hidden := map[string][]string{}
+	for name := range parameters {
+		hidden[name] = []string{fleet.HiddenOutput}
+	}
+	return hidden
 }
 
 // selects reports whether one value of a selector matches a visible target.

@@ -31,8 +31,8 @@ func VisibleEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]
 	return New(store, by).Events
 }
 
-// TriggerEvents is VisibleEvents without the reasons why associations failed. An event can set a
-// runbook's parameters, so all voters must derive the same one, including those of release 0.4.0.
+// TriggerEvents is VisibleEvents without the reasons why associations failed, and without HideOutput. An
+// event can set a runbook's parameters, so all voters must derive the same one, whatever their release.
 func TriggerEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]events.Event, error) {
 	s := New(store, by)
 	return func(line []byte) ([]events.Event, error) {
@@ -51,7 +51,20 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.eventsOf(l), nil
+
+	s.HideOutput(l.Record)
+	l.ReadsRuns = func(association string, version uint32, host fleet.NodeID) bool {
+		return s.Sees(host) && s.ReadsRunOutput(association, version, host)
+	}
+	all := s.eventsOf(l)
+
+	// The event for the end of a command takes its parameters from the state, not from the record.
+	for i := range all {
+		if parameters, has := all[i].Detail["parameters"].(map[string][]string); has && s.hidesRecordParameters(l.Record) {
+			all[i].Detail["parameters"] = hiddenValues(parameters)
+		}
+	}
+	return all, nil
 }
 
 // eventsOf returns the events of a parsed line that the caller may read. It can modify l.Record.
@@ -66,9 +79,6 @@ func (s *Scope) eventsOf(l events.Line) []events.Event {
 	// Events add details such as labels, which need checks of their own. A record can still name a
 	// hidden host at this point, because the sender of a command sees all of its results.
 	l.Sees = s.Sees
-	l.ReadsRuns = func(association string, version uint32, host fleet.NodeID) bool {
-		return s.Sees(host) && s.ReadsRuns(association, version, host)
-	}
 
 	all := l.Changes() // unlike l.All, this leaves out the event with the audit record itself
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {

@@ -11,13 +11,13 @@ import (
 // Inventory returns the filters that hide from an SQL query what the caller may not read. It returns
 // nil if the query needs no filters.
 func (s *Scope) Inventory(query string) (*inventorydb.Scope, error) {
-	if s.All {
+	if s.All && s.allOutput {
 		return nil, nil
 	}
 
-	// A caller who may read all hosts can still be barred from some associations. Searching the text
-	// is enough: a query cannot read associations, even through the index's internal tables, unless
-	// it contains the name of their table.
+	// A caller who may read all hosts can still be barred from some associations, or from their output.
+	// Searching the text is enough: a query cannot read associations, even through the index's internal
+	// tables, unless it contains the name of their table.
 	if s.SeesAllHosts() && !strings.Contains(strings.ToLower(query), inventorydb.AssociationTable) {
 		return nil, nil
 	}
@@ -31,6 +31,8 @@ func (s *Scope) Inventory(query string) (*inventorydb.Scope, error) {
 		Host:        s.Sees,
 		Association: func(name string) bool { return s.SeesDefinition(fleet.AssociationType, name) },
 		Command:     s.seesCommandInInventory,
+		RunTexts:    s.RunTexts,
+		Parameters:  s.All,
 	}, nil
 }
 

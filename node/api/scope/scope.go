@@ -23,17 +23,24 @@ type Scope struct {
 	Store *state.Store        // the whole state, including what is hidden
 	By    *fleet.Operator     // the caller
 	May   *policy.Permissions // the caller's permissions
-	All   bool                // the caller may read everything
+	All   bool                // the caller may read everything except output
 
 	trust        *identity.Trust
 	readable     func(*fleet.Node) bool // nil if the caller may read all hosts
 	commandTests map[commandKind]func(fleet.NodeID) bool
+
+	allOutput        bool // see ReadsAllOutput
+	outputTests      map[fleet.CommandID]outputTest
+	associationTests map[associationVersion]outputTest
+	runOutputs       map[string]runOutput // by the ID of the outermost run
 }
 
 // New returns the scope of a principal in a state.
 func New(store *state.Store, by *fleet.Operator) *Scope {
-	s := &Scope{Store: store, trust: store.Trust(), By: by, May: policy.Of(by)}
+	s := Unlimited(store)
+	s.trust, s.By, s.May = store.Trust(), by, policy.Of(by)
 	s.All = s.May.Has(policy.ReadFleet)
+	s.allOutput = readsAllOutput(s.May)
 	if !s.All && !s.May.Unlimited(policy.ReadHosts) {
 		s.readable = s.HostTest(policy.Request{Operation: policy.ReadHosts})
 	}
@@ -41,8 +48,16 @@ func New(store *state.Store, by *fleet.Operator) *Scope {
 }
 
 // Unlimited returns the scope in which the agent computes the warnings of the whole fleet. It has
-// no principal, so By and May are nil.
-func Unlimited(store *state.Store) *Scope { return &Scope{Store: store, All: true} }
+// no principal, so By and May are nil. It has no output, because any reader can see the warnings.
+func Unlimited(store *state.Store) *Scope {
+	return &Scope{
+		Store:            store,
+		All:              true,
+		outputTests:      map[fleet.CommandID]outputTest{},
+		associationTests: map[associationVersion]outputTest{},
+		runOutputs:       map[string]runOutput{},
+	}
+}
 
 // HasAny reports whether the caller is allowed one of the operations anywhere.
 func (s *Scope) HasAny(operations ...string) bool {

@@ -1,13 +1,11 @@
 package scope
 
 import (
-	"fmt"
 	"slices"
 
 	"fleet/node/feature/coverage"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
-	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
@@ -93,20 +91,16 @@ func AssociationDocument(a *fleet.Association) string {
 	return a.Document
 }
 
-// ReadsRuns reports whether the caller may read what a version of an association printed on a
+// SeesRuns reports whether the caller may list the runs of a version of an association on a
 // host. An association runs a document repeatedly, so this requires the same permission as reading
 // a command with that document and account. Both can differ between versions.
-func (s *Scope) ReadsRuns(name string, version uint32, id fleet.NodeID) bool {
+func (s *Scope) SeesRuns(name string, version uint32, id fleet.NodeID) bool {
 	if s.All {
 		return true
 	}
 
-	v, err := s.Store.FindVersion(fleet.AssociationType, name, fmt.Sprint(version))
-	if err != nil {
-		return false
-	}
-	a, err := association.Parse(s.Store.DefinedContent(v.Content))
-	if err != nil {
+	_, a := s.associationAt(name, version)
+	if a == nil {
 		return false
 	}
 

@@ -267,13 +267,19 @@ func writeCommandDetail(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
 		return nodeset.Compare(a.InstanceName, b.InstanceName)
 	})
+	var hidden []string // the hosts whose output is hidden
 	t := display.NewTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
+		if i.OutputHidden {
+			hidden = append(hidden, i.InstanceName)
+		}
 		t.Add(i.InstanceName, i.InstanceId, display.StatusText(i.Status, i.StatusDetails), fleet.PlainReason(i.TraceOutput))
 	}
 	t.Write(w)
 
 	switch {
+	case len(hidden) > 0:
+		fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(nodeset.Fold(hidden)), fleet.WhyOutputIsHidden)
 	case cmd.CompletedCount < cmd.TargetCount:
 		fmt.Fprintf(env.Err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
 	case cmd.CompletedCount > 0:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -15,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
 
@@ -168,6 +170,8 @@ func search(env *cmdenv.Env, c *cli.Context, api *client.Client, ids []fleet.Com
 	}
 
 	switch {
+	case len(g.hiddenHosts) > 0:
+		return fmt.Errorf("not searched on %s: %w", display.EscapeCell(nodeset.Fold(g.hiddenHosts)), fleet.OutputDenied())
 	case g.incomplete:
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	case len(g.matchedHosts) == 0:
@@ -188,6 +192,7 @@ type grepper struct {
 	showIDs    bool // each line starts with a short command ID
 
 	matchedHosts  []string // IDs, once for each command with a match
+	hiddenHosts   []string // names of the hosts whose output the caller may not read
 	incomplete    bool     // some output could not be searched
 	printedBinary bool
 }
@@ -204,6 +209,13 @@ func (g *grepper) searchCommand(ctx context.Context, id fleet.CommandID) error {
 
 	labels := answers.Labels()
 	for _, result := range answers.Sorted() {
+		if result.OutputHidden {
+			if !slices.Contains(g.hiddenHosts, labels[result.InstanceId]) {
+				g.hiddenHosts = append(g.hiddenHosts, labels[result.InstanceId])
+			}
+			continue
+		}
+
 		name := display.EscapeCell(labels[result.InstanceId])
 		if err := g.searchHost(ctx, id, result, name); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -69,7 +70,14 @@ func Attach(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.Comman
 
 	a := NewAnswers(id)
 	a.expectReboot(cmd.DocumentName, cmd.Parameters)
-	return Follow(env, c, api, a)
+	err = Follow(env, c, api, a)
+
+	// Follow has named the hosts whose output is hidden, and counts that output as incomplete.
+	ended := errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) || errors.Is(err, cmdenv.ExitError(cmdenv.ExitSome))
+	if ended && slices.ContainsFunc(a.Sorted(), func(i fleet.InvocationEvent) bool { return i.OutputHidden }) {
+		return cmdenv.ExitError(cmdenv.ExitNotAllowed)
+	}
+	return err
 }
 
 const (

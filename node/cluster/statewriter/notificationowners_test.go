@@ -10,6 +10,23 @@ import (
 	"fleet/raftfsm/state"
 )
 
+func TestWhoMayUploadOutput(t *testing.T) {
+	const content = `{"S3": {"Location": "s3://logs/", "Endpoint": "https://s3.example/", "Output": true,
+		"AccessKey": "id", "SecretKey": "{{ssm-secure:/s3/key}}"}}`
+
+	const nextCheck = "may not read the secret"
+	for operation, want := range map[string]string{policy.Read: "to upload output", policy.SendCommand: nextCheck, policy.ReplaySession: nextCheck} {
+		rule := fleet.AccessRule{Operations: []string{operation}, Labels: map[string]string{"role": "web"}}
+		owner := &fleet.Operator{Name: "robot", Held: []fleet.HeldRole{{Name: "r", Rules: []fleet.AccessRule{rule}}}}
+
+		_, err := permit(state.New().View, []byte(content), owner)
+
+		if fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), want) {
+			t.Errorf("an owner with %s: got %v, want a denial with %q", operation, err, want)
+		}
+	}
+}
+
 // A notification uploads the recordings of all hosts, so its owner must be able to replay them all.
 func TestWhoMayUploadRecordings(t *testing.T) {
 	const content = `{"S3": {"Location": "s3://logs/", "Endpoint": "https://s3.example/", "Recordings": true,

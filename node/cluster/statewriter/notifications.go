@@ -62,6 +62,10 @@ func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNoti
 	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
 		return nil, policy.Denied("its owner %s needs %s on all hosts to upload recordings", owner.Name, policy.ReplaySession)
 	}
+	if n.S3 != nil && n.S3.Output && !may.Has(policy.SendCommand) && !may.Has(policy.ReplaySession) {
+		return nil, policy.Denied("its owner %s needs %s or %s to upload output", owner.Name, policy.SendCommand, policy.ReplaySession).
+			WithHint("choose an owner with the role auditor")
+	}
 	eventPermissions := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadParameters}
 	if !slices.ContainsFunc(eventPermissions, may.Has) {
 		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)

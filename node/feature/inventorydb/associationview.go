@@ -96,7 +96,7 @@ func (q *queryRun) insertAssessed(h *AssociationState) error {
 	}
 
 	parameters := h.Parameters
-	if q.request.Scope != nil {
+	if q.request.Scope != nil && !q.request.Scope.Parameters {
 		parameters = "" // as in maskedColumnSQL
 	}
 

@@ -37,6 +37,12 @@ type Scope struct {
 
 	// Association reports whether the caller may read an association.
 	Association func(name string) bool
+
+	// RunTexts returns what the caller may read of the texts in a report, which can quote output.
+	RunTexts func(association string, host fleet.NodeID, r AssociationReport) (reason, changes string)
+
+	// Parameters is set if the caller may read the names of all parameters.
+	Parameters bool
 }
 
 // confine shadows the tables that the query needs, and returns the inventory tables that
@@ -82,10 +88,36 @@ func (q *queryRun) confine(tables []*table) (visible []*table, err error) {
 		}
 	}
 
+	if err := q.db.CreateFunction("run_text", 6, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, q.runText); err != nil {
+		return nil, err
+	}
+
 	mayReadCommand := func(ctx sqlite3.Context, args ...sqlite3.Value) {
 		ctx.ResultBool(q.request.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
 	}
 	return visible, q.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
+}
+
+// runText is the SQL function run_text(node_id, Name, Version, Status, COLUMN, VALUE). It returns what
+// the caller may read of the Reason or the Changes of an association.
+func (q *queryRun) runText(ctx sqlite3.Context, args ...sqlite3.Value) {
+	host, name, column, value := fleet.NodeID(args[0].Text()), args[1].Text(), args[4].Text(), args[5]
+	if value.Type() == sqlite3.NULL {
+		return
+	}
+
+	report := AssociationReport{
+		Version: uint32(args[2].Int64()), //nolint:gosec // the texts of an invalid version are hidden
+		Status:  KnownStatus(fleet.SyncStatus(args[3].Text())),
+		Reason:  value.Text(),
+		Changes: value.Text(),
+	}
+	reason, changes := q.request.Scope.RunTexts(name, host, report)
+	if column == "Reason" {
+		ctx.ResultText(reason)
+	} else {
+		ctx.ResultText(changes)
+	}
 }
 
 // visibleSchema returns t as the query may see it, or nil to hide it. Built-in types are public.
@@ -157,7 +189,10 @@ func (q *queryRun) maskedColumnSQL(t *table, attribute inventoryspec.Attribute, 
 		return onlyIf(hostIsVisible + " AND " + associationIsVisible)
 	case attribute.Kind == inventoryspec.Moment:
 		return onlyIf(hostIsVisible)
-	case t.Table == AssociationTable && attribute.Name == "Parameters":
+	case t.Table == AssociationTable && (attribute.Name == "Reason" || attribute.Name == "Changes"):
+		text := fmt.Sprintf("run_text(n.node_id, r.Name, r.Version, r.Status, '%s', %s)", attribute.Name, value)
+		return "CAST(CASE WHEN " + isJoined + " THEN " + text + " END AS TEXT) COLLATE NOCASE"
+	case t.Table == AssociationTable && attribute.Name == "Parameters" && !q.request.Scope.Parameters:
 		return "CAST(NULL AS TEXT)" // the caller's roles may hide the names of parameters
 	case t.Table == changeTable && attribute.Name == "Operator":
 		return "CAST(" + onlyIf(commandIsVisible) + " AS TEXT) COLLATE NOCASE"

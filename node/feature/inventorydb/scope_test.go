@@ -26,6 +26,7 @@ func (h *quorumHost) scopeOf(prefix string) *Scope {
 	return &Scope{
 		Host: func(id fleet.NodeID) bool { return visible[id] }, Command: func(fleet.NodeID, fleet.CommandID) bool { return true },
 		Association: func(name string) bool { return name != "hidden" },
+		RunTexts:    func(_ string, _ fleet.NodeID, r AssociationReport) (string, string) { return r.Reason, r.Changes },
 	}
 }
 

@@ -67,6 +67,9 @@ func inWorld(t *testing.T, test func(w *world)) {
 					return l.All(), err
 				}
 			},
+			ReadsOutput: func(*state.Store, *fleet.Operator) func(*fleet.Command, fleet.NodeID) bool {
+				return func(c *fleet.Command, _ fleet.NodeID) bool { return c.Comment != "hidden" }
+			},
 			NewInventorySync: func(bucket Uploader) InventorySync { return oneObject{bucket} },
 			Outage:           w.outage.Load,
 			NewSink:          func(cfg sinks.Config) (sinks.Sink, error) { return sink{w, cfg}, nil },

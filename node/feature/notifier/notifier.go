@@ -46,6 +46,9 @@ type Config struct {
 	// Visible returns a function that renders the events of a line that an owner may read.
 	Visible func(store *state.Store, owner *fleet.Operator) func(line []byte) ([]events.Event, error)
 
+	// ReadsOutput returns a function that reports whether an owner may read a command's output on a host.
+	ReadsOutput func(store *state.Store, owner *fleet.Operator) func(*fleet.Command, fleet.NodeID) bool
+
 	// PatchReport returns the report of a run, as far as an owner may read it.
 	PatchReport func(ctx context.Context, owner *fleet.Operator, run string) (string, error)
 

@@ -333,6 +333,32 @@ func TestCommandThatNamesABucket(t *testing.T) {
 	})
 }
 
+func TestHiddenOutputIsNotUploaded(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.secret("/key", "secret")
+		w.put("bucket", fleet.Notification{S3: &fleet.S3Sink{Location: "s3://logs", AccessKey: "AKID", SecretKey: "{{ssm-secure:/key}}", Output: true}})
+		finish := func(c fleet.Command) {
+			w.change(func(txn *state.Txn) { txn.PutCommand(&c) })
+			w.add(fleet.Activity{Kind: fleet.AuditEvent, Action: fleet.ActionHostResult, Target: string(c.ID), Hosts: []fleet.AuditHost{{ID: "mi-a"}}}, true)
+			time.Sleep(time.Minute)
+		}
+
+		finish(fleet.Command{ID: "other-team", Comment: "hidden"})
+		finish(fleet.Command{ID: "own"})
+		if f := w.store.Delivery("bucket").Failures; len(f) > 0 {
+			t.Errorf("got the failures %+v, want none for a command that did not ask for an upload", f)
+		}
+
+		finish(fleet.Command{ID: "asks", Comment: "hidden", Notify: []string{"bucket"}})
+		if f := w.store.Delivery("bucket").Failures; len(f) != 1 || !f[0].Dropped || !strings.Contains(f[0].Error, "may not read the output") {
+			t.Errorf("got the failures %+v, want the denied upload", f)
+		}
+		if got := w.accepted("bucket"); len(got) != 1 || got[0].upload != "own/mi-a" {
+			t.Errorf("uploaded %+v, want only own/mi-a", got)
+		}
+	})
+}
+
 func TestOnlyUploadsWithoutASourceExpire(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.secret("/key", "secret")

@@ -84,6 +84,7 @@ func (w *worker) fillQueue(ctx context.Context) error {
 	r := w.route
 	head := r.store.Audit().Seq
 	visibleEvents := w.cfg.Visible(r.store, r.owner)
+	isHidden := w.hiddenUploadTest()
 
 	// ReadConfirmed skips the lines that this voter lacks. resumeAt is where the trail continues
 	// after the read, so any lines between q.end and resumeAt are missing.
@@ -102,7 +103,9 @@ func (w *worker) fillQueue(ctx context.Context) error {
 			return errStop
 		}
 		for _, it := range r.items(all) {
-			if !w.handled[it.id()] {
+			// Hidden output is left out like a hidden event. If its command asks for the upload, it fails instead.
+			leftOut := isHidden(it) && !it.requested
+			if !leftOut && !w.handled[it.id()] {
 				q.add(it, r.batchesEvents())
 			}
 		}
@@ -176,11 +179,29 @@ func (w *worker) send(ctx context.Context, items []item) (*sinks.Message, error)
 	return m, w.route.sink.Send(ctx, m)
 }
 
+// hiddenUploadTest returns a test for the uploads of output that the owner may not read.
+func (w *worker) hiddenUploadTest() func(item) bool {
+	readsOutput := w.cfg.ReadsOutput(w.route.store, w.route.owner)
+	return func(it item) bool {
+		if !it.upload || it.Record.Action != fleet.ActionHostResult {
+			return false
+		}
+		c := w.route.store.Command(fleet.CommandID(it.Record.Target))
+		return c != nil && !readsOutput(c, it.Host) // the uploader rejects a pruned command
+	}
+}
+
 // uploadAll uploads session recordings and command output in parallel, and returns the first error.
 func (w *worker) uploadAll(ctx context.Context, items []item) error {
 	errs := make([]error, len(items))
 	var wg sync.WaitGroup
+	isHidden := w.hiddenUploadTest()
 	for i, it := range items {
+		if isHidden(it) {
+			err := fmt.Errorf("its owner %s may not read the output of command %s on %s", w.route.owner.Name, it.Record.Target, it.Host)
+			errs[i] = &sinks.Error{Err: err, Rejected: true}
+			continue
+		}
 		wg.Go(func() {
 			if it.Record.Action == fleet.ActionEndSession {
 				errs[i] = w.route.uploader.Recording(ctx, it.Record)

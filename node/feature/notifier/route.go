@@ -146,6 +146,8 @@ type item struct {
 	*events.Event
 	upload bool
 	prefix string // of an upload's keys
+
+	requested bool // the command itself asks for this upload
 }
 
 type itemID struct {
@@ -216,7 +218,8 @@ func (r *route) outputUploads(e *events.Event, c *fleet.Command, to notification
 	namedByCommand := c != nil && slices.Contains(c.Notify, r.name)
 	own := r.config.S3.Output || namedByCommand
 	if own {
-		uploads = append(uploads, item{Event: e, upload: true})
+		requested := namedByCommand || to.Uploads(r.config)
+		uploads = append(uploads, item{Event: e, upload: true, requested: requested})
 	}
 
 	// A command's prefix only adds a copy. Otherwise its sender could keep the output out of the
@@ -224,7 +227,7 @@ func (r *route) outputUploads(e *events.Event, c *fleet.Command, to notification
 	prefix := strings.TrimPrefix(path.Clean("/"+to.OutputS3KeyPrefix), "/")
 	duplicate := own && prefix == ""
 	if to.Uploads(r.config) && !duplicate {
-		uploads = append(uploads, item{Event: e, upload: true, prefix: prefix})
+		uploads = append(uploads, item{Event: e, upload: true, prefix: prefix, requested: true})
 	}
 	return uploads
 }

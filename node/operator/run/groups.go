@@ -207,7 +207,7 @@ func remedyState(i fleet.InvocationEvent) string {
 
 // exitedSilently reports whether a command chose an exit code other than 0, and wrote no output.
 func exitedSilently(i fleet.InvocationEvent) bool {
-	return i.StatusDetails == "Failed" && i.ResponseCode > 0 && i.Stdout.Total+i.Stderr.Total == 0
+	return i.StatusDetails == "Failed" && i.ResponseCode > 0 && !i.OutputHidden && i.Stdout.Total+i.Stderr.Total == 0
 }
 
 // Remarks groups the hosts that succeeded with a remark by that remark. Skipped steps count as

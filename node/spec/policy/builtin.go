@@ -47,11 +47,11 @@ var (
 
 var builtIn = map[string]*fleet.AccessRole{
 	"viewer": {
-		Description: "Read everything except secrets, recordings and backups",
+		Description: "Read everything except output, secrets, recordings and backups",
 		Rules:       []fleet.AccessRule{{Operations: []string{Read}}},
 	},
 	"auditor": {
-		Description: "Read as viewer does, and replay sessions",
+		Description: "Read as viewer does, read output and replay sessions",
 		Rules:       []fleet.AccessRule{{Operations: []string{Read, ReplaySession}}},
 	},
 	Patcher: {

@@ -58,7 +58,7 @@ const (
 // Read operations. Rules cannot list them; they are implied by other operations.
 const (
 	ReadHosts      = "ReadHosts"      // hosts, their inventory and their activations
-	ReadCommands   = "ReadCommands"   // commands, output and sessions of other operators
+	ReadCommands   = "ReadCommands"   // commands and sessions of other operators, without their output
 	ReadDocuments  = "ReadDocuments"  // stored documents
 	ReadParameters = "ReadParameters" // parameters without secret values, and grants
 	ReadFleet      = "ReadFleet"      // everything else, such as operators, roles and backup schedules
