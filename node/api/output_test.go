@@ -307,7 +307,6 @@ func TestViewerSeesHowACommandEnded(t *testing.T) {
 func TestOutputNeedsAccessToItsSecrets(t *testing.T) {
 	w := newTeams(t)
 	w.putCommand(printedCommand, map[int]fleet.InvocationState{web1: fleet.Success}, func(c *fleet.Command) {
-		c.Document = fleet.Sum(script)
 		c.Parameters = wire.MustMarshal(wire.StringMap{policy.CarriedParameters: {"/web/port\n8080", "/web-hush:1\n{{fleet-secret:/web-hush:1}}"}})
 	})
 	req := object{"CommandId": uuid(printedCommand), "InstanceId": host(web1)}
@@ -325,24 +324,22 @@ func TestOutputNeedsAccessToItsSecrets(t *testing.T) {
 func TestLiveOutputEndsWithThePermission(t *testing.T) {
 	w := newPrintingFleet(t)
 	peer := w.addOperator("peer", "viewer", "deployer").client()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
 
 	var pieces int
 	var hidden bool
 	req := fleet.WatchCommandRequest{CommandId: commandID(printingCommand), Live: &fleet.LiveOutput{}}
-	err := peer.Watch(ctx, req, func(e fleet.WatchEvent) error {
+	err := peer.Watch(t.Context(), req, func(e fleet.WatchEvent) error {
 		switch {
 		case e.Output != nil:
 			pieces++
 			w.putRole("deployer", sendRule(func(r *fleet.AccessRule) { r.Labels = dbLabels }))
-		case e.Invocation != nil && e.Invocation.OutputHidden:
-			hidden = true
-			cancel()
+			w.deploy(printingCommand, fleet.Success, "")
+		case e.Invocation != nil && e.Invocation.Final:
+			hidden = e.Invocation.OutputHidden
 		}
 		return nil
 	})
-	if pieces != 1 || !hidden {
+	if pieces != 1 || !hidden || err != nil {
 		t.Errorf("got %d pieces, hidden %t and %v; want one piece, and then that the output is hidden", pieces, hidden, err)
 	}
 }

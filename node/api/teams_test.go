@@ -349,8 +349,8 @@ func (f *fixture) define(typ, name string, content []byte) (stamp int64) {
 // putCommand stores a command that f's operator signed, with the state of each target.
 func (f *fixture) putCommand(i int, states map[int]fleet.InvocationState, change ...func(*fleet.Command)) {
 	cmd := &fleet.Command{
-		ID: commandID(i), Attempt: 1, Operator: f.cred.Operator, DocumentName: "web-deploy", Created: epoch.UnixNano() + int64(i),
-		MaxConcurrency: "100%", MaxErrors: "0", Counts: make([]uint32, 16),
+		ID: commandID(i), Attempt: 1, Operator: f.cred.Operator, DocumentName: "web-deploy", Document: fleet.Sum(script),
+		Created: epoch.UnixNano() + int64(i), MaxConcurrency: "100%", MaxErrors: "0", Counts: make([]uint32, 16),
 	}
 	for n, s := range states {
 		cmd.Targets = append(cmd.Targets, nodeID(n))

@@ -65,7 +65,7 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 	if seesExecution {
 		view.Window = r.Window()
 		view.Operator = r.Execution.Owner
-		view.Reason = r.Execution.Reason
+		view.Reason = sc.RunReason(r.Execution)
 	}
 	if r.Expired(store.View) {
 		const expired = "the results of its hosts have expired, see fleet patch history --packages"

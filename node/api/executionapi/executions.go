@@ -123,7 +123,7 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		Started:     fleet.InstantOf(e.Started),
 		Ended:       fleet.InstantOf(e.Ended),
 		Status:      e.Status,
-		Reason:      e.Reason,
+		Reason:      sc.RunReason(e),
 		ReasonCode:  e.ReasonCode,
 		Tolerated:   e.Tolerated,
 		Hosts:       hosts.Counts,
@@ -134,9 +134,6 @@ func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 		Steps:       []fleet.StepView{},
 		Activated:   e.Activated,
 		Person:      sc.Store.ExecutionPerson(e.ID),
-	}
-	if view.Reason != "" && sc.HidesRunReason(e) {
-		view.Reason = fleet.HiddenOutput
 	}
 	if e.LeftOut != nil {
 		view.LeftOut = sc.VisibleNames(e.LeftOut.Hosts)
@@ -185,7 +182,7 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 		ReasonCode: step.ReasonCode,
 		Deadline:   fleet.InstantOf(step.Deadline),
 	}
-	if sc.HidesStepReason(e, &step) {
+	if sc.HidesStepReason(e, i) {
 		view.Reason = fleet.HiddenOutput
 	}
 	if cmd := sc.Store.Command(step.Command); cmd != nil {

@@ -184,6 +184,9 @@ func (s *Scope) hidesRecordReason(r *fleet.AuditRecord) bool {
 		return s.hidesResultReason(r)
 	case fleet.ActionExecution, fleet.ActionStep:
 		return s.hidesExecutionReason(r)
+	case fleet.ActionPatchReport:
+		e := s.Store.Execution(r.Target)
+		return e != nil && s.hidesRunReason(e)
 	}
 	return false
 }

@@ -22,10 +22,7 @@ type runOutput struct {
 	inValues bool // some value may come from output
 }
 
-// HidesRunOutput reports whether the caller may not read the output that an execution could contain.
-func (s *Scope) HidesRunOutput(e *state.Execution) bool { return s.runOutputOf(e).hidden }
-
-// HidesRunValues is like HidesRunOutput, but also requires that the runs have kept some output.
+// HidesRunValues reports whether the values of a run can contain output that the caller may not read.
 func (s *Scope) HidesRunValues(e *state.Execution) bool {
 	output := s.runOutputOf(e)
 	return output.hidden && output.inValues
@@ -77,16 +74,24 @@ func (s *Scope) couldHaveRun(e *state.Execution) bool {
 func (s *Scope) withDescendants(root *state.Execution) iter.Seq[*state.Execution] {
 	return func(yield func(*state.Execution) bool) {
 		for queue := []*state.Execution{root}; len(queue) > 0 && yield(queue[0]); queue = queue[1:] {
-			e := queue[0]
-			for i, step := range e.Steps {
-				for n := 0; step.Children != nil && n < step.Children.Count; n++ {
-					if child := s.Store.Execution(fleet.ChildID(e.ID, i, n)); child != nil {
-						queue = append(queue, child)
-					}
-				}
+			for i := range queue[0].Steps {
+				queue = append(queue, s.childrenOf(queue[0], i)...)
 			}
 		}
 	}
+}
+
+// childrenOf returns the stored runs that step i has started.
+func (s *Scope) childrenOf(e *state.Execution, i int) (children []*state.Execution) {
+	if e.Steps[i].Children == nil {
+		return nil
+	}
+	for n := range e.Steps[i].Children.Count {
+		if child := s.Store.Execution(fleet.ChildID(e.ID, i, n)); child != nil {
+			children = append(children, child)
+		}
+	}
+	return children
 }
 
 // hidesStepOutput reports whether a step has output that the caller may not read. If its command has
@@ -106,30 +111,48 @@ func MayBeOutput(v fleet.RunValue) bool {
 	return v.Origin == fleet.FromHost && !isExitCode
 }
 
-// HidesStepReason reports whether the reason of a step is hidden with the output.
-func (s *Scope) HidesStepReason(e *state.Execution, step *fleet.ExecutionStep) bool {
+// HidesStepReason reports whether the reason of step i is hidden with the output.
+func (s *Scope) HidesStepReason(e *state.Execution, i int) bool {
+	step := &e.Steps[i]
 	inRunbook := step.Action != "" || step.Children != nil
-	failed := step.Status == fleet.ExecutionFailed || step.Status == fleet.ExecutionCutOff
-	if !inRunbook || !failed || step.Reason == "" || !s.HidesRunOutput(e) {
+	if !inRunbook || step.Reason == "" || !s.runOutputOf(e).hidden {
 		return false
 	}
 
-	// If hosts failed, the reason has at most theirs. Any other failure can quote a value or a child run.
-	if cmd := s.Store.Command(step.Command); cmd != nil && cmd.Count(fleet.Success) < len(cmd.Targets) {
-		return reasonsQuoteOutput(cmd)
+	failed := step.Status == fleet.ExecutionFailed || step.Status == fleet.ExecutionCutOff
+	if step.Children != nil { // the reason repeats that of a child run, or quotes its values
+		return slices.ContainsFunc(s.childrenOf(e, i), s.hidesRunReason) || (failed && s.HidesRunValues(e))
 	}
-	return true
+
+	// If hosts failed, the reason has at most theirs. Any other failure can quote output or a value.
+	if cmd := s.Store.Command(step.Command); cmd != nil && cmd.Count(fleet.Success) < len(cmd.Targets) {
+		return failed && reasonsQuoteOutput(cmd)
+	}
+	return failed
 }
 
-// HidesRunReason reports whether the reason of an execution is hidden, because it can repeat that of a step.
-func (s *Scope) HidesRunReason(e *state.Execution) bool {
-	return slices.ContainsFunc(e.Steps, func(step fleet.ExecutionStep) bool { return s.HidesStepReason(e, &step) })
+// RunReason returns the reason of an execution as the caller may read it.
+func (s *Scope) RunReason(e *state.Execution) string {
+	if e.Reason != "" && s.hidesRunReason(e) {
+		return fleet.HiddenOutput
+	}
+	return e.Reason
 }
 
-// hidesExecutionReason is HidesRunReason for the record of an execution or step.
+// hidesRunReason reports whether the reason of an execution can repeat the hidden one of a step.
+func (s *Scope) hidesRunReason(e *state.Execution) bool {
+	for i := range e.Steps {
+		if s.HidesStepReason(e, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// hidesExecutionReason is hidesRunReason for the record of an execution or step.
 func (s *Scope) hidesExecutionReason(r *fleet.AuditRecord) bool {
 	if e := s.Store.Execution(r.Detail["Execution"]); e != nil {
-		return s.HidesRunReason(e)
+		return s.hidesRunReason(e)
 	}
 
 	// The steps are no longer known. Any run of a runbook could have had one that failed.

@@ -6,6 +6,7 @@ package scheduler
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"fleet/node/command/engine"
@@ -68,16 +69,26 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 
 		passed := rollouts.Active != nil && rollouts.Active.Revision == last.Revision
 		if !passed && !cannotRun(v, d.Name, stamp) {
-			all.add(warning.RolloutStopped.With(d.Name, last.Reason))
+			all.add(warning.RolloutStopped.With(d.Name, publicReason(last)))
 		}
 
 		// An association that starts a runbook becomes active even if the run fails. The failure
 		// normally shows in the status of the target hosts, so it needs a warning if there are none.
 		if passed && last.Status == fleet.ExecutionFailed && engine.IsTargetless(v, last) {
-			all.add(warning.RolloutOfRunbookFailed.With(d.Name, last.Reason))
+			all.add(warning.RolloutOfRunbookFailed.With(d.Name, publicReason(last)))
 		}
 	}
 	return all
+}
+
+// publicReason returns why a rollout did not pass, in words for every reader of warnings. The reason of a
+// failed runbook can quote its output.
+func publicReason(rollout *state.Execution) string {
+	runbookFailed := func(s fleet.ExecutionStep) bool { return s.Children != nil && s.Counts.Failed > 0 }
+	if slices.ContainsFunc(rollout.Steps, runbookFailed) {
+		return "a run of its runbook did not succeed"
+	}
+	return rollout.Reason
 }
 
 // cannotRun reports whether an association has the warning AssociationCannotRun. That warning
