@@ -188,6 +188,7 @@ func (w *printingFleet) outputProbes() map[string][]object {
 		"DescribeAssociationRuns":    {{"Name": "printer", "InstanceId": host(web1)}},
 		"DescribeAssociationHistory": {{"Name": "printer", "ExecutionId": history.Executions[0].ExecutionId}},
 		"DescribeExecutions":         {{"Type": fleet.RunbookType}, {"ExecutionId": uuid(printingRun)}},
+		"ListAudit":                  {{}},
 		"ListEvents":                 {{}, {"On": []string{"audit"}}},
 		"QueryInventory": {
 			{"Query": "SELECT Reason FROM association WHERE Name = 'printer'"},
@@ -267,9 +268,6 @@ func TestNoReadShowsOutputToAViewer(t *testing.T) {
 		if op, _ := ops.Lookup(r.name); op.Class == ops.Signed {
 			continue
 		}
-		if r.name == "ListAudit" || r.name == "ExportAudit" {
-			continue // they return the stored lines
-		}
 		for _, req := range slices.Concat(general[r.name], specific[r.name]) {
 			isSession := req["CommandId"] == uuid(hushSession)
 			if isSession { // its output is the list of its events
@@ -278,6 +276,16 @@ func TestNoReadShowsOutputToAViewer(t *testing.T) {
 			if _, answer, _ := viewer.probe(r.name, req); revealsOutput.MatchString(answer) {
 				t.Errorf("%s %v shows output to a viewer: %s", r.name, req, answer)
 			}
+		}
+	}
+}
+
+func TestExportOfQuotedOutputIsForAuditors(t *testing.T) {
+	w := newPrintingFleet(t)
+	for role, denied := range map[string]bool{"viewer": true, "auditor": false} {
+		status, answer, _ := w.addOperator(fleet.OperatorName(role), role).probe("ExportAudit", object{})
+		if (status == http.StatusForbidden) != denied {
+			t.Errorf("%s: got %d %s, want a denial: %t", role, status, answer, denied)
 		}
 	}
 }

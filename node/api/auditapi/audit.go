@@ -31,7 +31,7 @@ import (
 // ListAudit streams the audit lines that match a search.
 func (h *Handlers) ListAudit(ctx context.Context, c *apicall.Call, req *fleet.ListAuditRequest) error {
 	return h.auditStream(ctx, c, func(ctx context.Context, store *state.Store, send func([]byte) error) (any, error) {
-		return h.list(ctx, store, req, send)
+		return h.list(ctx, c, store, req, send)
 	})
 }
 
@@ -49,7 +49,7 @@ func (h *Handlers) VerifyAudit(ctx context.Context, c *apicall.Call, _ *fleet.Ve
 	})
 }
 
-func (h *Handlers) list(ctx context.Context, store *state.Store, req *fleet.ListAuditRequest,
+func (h *Handlers) list(ctx context.Context, c *apicall.Call, store *state.Store, req *fleet.ListAuditRequest,
 	send func([]byte) error) (*fleet.ListAuditResult, error) {
 	hostIDs := func(name string) (ids []fleet.NodeID) {
 		for _, n := range store.NodesByName(name) {
@@ -58,7 +58,17 @@ func (h *Handlers) list(ctx context.Context, store *state.Store, req *fleet.List
 		return ids
 	}
 
-	result, err := h.Trail.Search(ctx, req, store.Audit(), hostIDs, send)
+	sc, err := c.ScopeIn(store) // the stream's heartbeat replaces c.Scope
+	if err != nil {
+		return nil, err
+	}
+	redact := func(line []byte) []byte {
+		line, _ = auditformat.Redact(line)
+		line, _ = hideOutput(sc, line)
+		return line
+	}
+
+	result, err := h.Trail.Search(ctx, req, store.Audit(), hostIDs, redact, send)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +95,10 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 		return nil, err
 	}
 	if err := unsealed.authorize(c, store); err != nil {
+		return nil, err
+	}
+
+	if err := h.checkExportedOutput(ctx, c, store, lines); err != nil {
 		return nil, err
 	}
 

@@ -16,11 +16,11 @@ import (
 // ListPastAccess streams who could reach hosts during a period. Like the trail, it requires Read without limits.
 func (h *Handlers) ListPastAccess(ctx context.Context, c *apicall.Call, req *fleet.ListPastAccessRequest) error {
 	return h.auditStream(ctx, c, func(ctx context.Context, store *state.Store, send func([]byte) error) (any, error) {
-		return h.pastAccess(ctx, store, *req, send)
+		return h.pastAccess(ctx, c, store, *req, send)
 	})
 }
 
-func (h *Handlers) pastAccess(ctx context.Context, store *state.Store, req fleet.ListPastAccessRequest,
+func (h *Handlers) pastAccess(ctx context.Context, c *apicall.Call, store *state.Store, req fleet.ListPastAccessRequest,
 	send func([]byte) error) (_ *fleet.ListPastAccessResult, err error) {
 	req.Period, err = pastPart(req.Period, h.Cluster.FleetTime())
 	if err != nil {
@@ -31,7 +31,7 @@ func (h *Handlers) pastAccess(ctx context.Context, store *state.Store, req fleet
 		return nil, err
 	}
 
-	search, err := h.list(ctx, store, review.HistorySearch(), func(line []byte) error {
+	search, err := h.list(ctx, c, store, review.HistorySearch(), func(line []byte) error {
 		var r fleet.AuditRecord
 		if err := json.Unmarshal(line, &r); err != nil {
 			return fmt.Errorf("read the audit trail: %w", err)

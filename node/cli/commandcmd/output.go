@@ -86,12 +86,15 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 		return err
 	}
 
-	// Missing output (ExitSome) takes precedence over truncated output (ExitPart).
+	// Hidden output takes precedence over missing output (ExitSome), and that over truncated output (ExitPart).
 	var outcome error
+	var hidden []string
 	for i := range nodes {
 		err := p.printHost(c.Context, &nodes[i])
 		unavailable := fleet.KindOf(err) == fleet.Unavailable && c.Context.Err() == nil
 		switch {
+		case fleet.KindOf(err) == fleet.Denied:
+			hidden = append(hidden, nodes[i].Name)
 		case unavailable, fleet.KindOf(err) == fleet.NotFound:
 			p.env.Say(nodes[i].Name + ": " + err.Error())
 			outcome = cmdenv.ExitError(cmdenv.ExitSome)
@@ -100,6 +103,9 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 		case err != nil:
 			return err
 		}
+	}
+	if len(hidden) > 0 {
+		return fmt.Errorf("%s: %w", display.EscapeCell(nodeset.Fold(hidden)), fleet.OutputDenied())
 	}
 	return outcome
 }

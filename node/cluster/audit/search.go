@@ -106,9 +106,9 @@ func (l *linkCheck) fail(seq uint64) {
 // Search calls each for the lines up to head that match a request, oldest first. It holds one
 // segment in memory. hostIDs resolves a current host name to IDs.
 //
-// Lines are redacted before they are matched, so that a search cannot confirm a guess of their input.
+// Lines pass through redact before they are matched, so that a search cannot confirm a guess of what it removes.
 func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head state.Audit, hostIDs func(name string) []fleet.NodeID,
-	each func(line []byte) error) (*fleet.ListAuditResult, error) {
+	redact func(line []byte) []byte, each func(line []byte) error) (*fleet.ListAuditResult, error) {
 	f, err := newFilter(req, hostIDs)
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 	// backward to find where they start.
 	result := new(fleet.ListAuditResult)
 	if req.Limit > 0 {
-		r.First, result.More, err = s.findLastMatches(ctx, r, f, req.Limit)
+		r.First, result.More, err = s.findLastMatches(ctx, r, f, redact, req.Limit)
 		if err != nil {
 			return nil, err
 		}
@@ -149,7 +149,7 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 			links.fail(seq)
 		}
 
-		line, _ = auditformat.Redact(line)
+		line = redact(line)
 		matches, err := f.match(line)
 		if err != nil {
 			links.fail(seq)
@@ -171,14 +171,14 @@ func (s *Store) Search(ctx context.Context, req *fleet.ListAuditRequest, head st
 }
 
 // findLastMatches returns where the last limit matches of a range start, and whether there are more.
-func (s *Store) findLastMatches(ctx context.Context, r fleet.AuditRange, f *filter, limit int) (first uint64, more bool, err error) {
+func (s *Store) findLastMatches(ctx context.Context, r fleet.AuditRange, f *filter, redact func([]byte) []byte,
+	limit int) (first uint64, more bool, err error) {
 	for _, k := range slices.Backward(s.Segments()) {
 		from := max(r.First, FirstLine(k))
 		to := min(r.Last, FirstLine(k+1)-1)
 		var found []uint64
 		err := s.Read(ctx, from, to, func(seq uint64, line []byte) error {
-			line, _ = auditformat.Redact(line)
-			if ok, _ := f.match(line); ok { // Search reports damage
+			if ok, _ := f.match(redact(line)); ok { // Search reports damage
 				found = append(found, seq)
 			}
 			return nil

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strings"
@@ -16,7 +17,7 @@ func searchSample(t *testing.T, s *Store, trail *sampleTrail, req fleet.ListAudi
 	t.Helper()
 	var found []uint64
 	renamed := func(name string) []fleet.NodeID { return map[string][]fleet.NodeID{"new-name": {"mi-1"}}[name] }
-	result, err := s.Search(t.Context(), &req, trail.head, renamed, func(line []byte) error {
+	result, err := s.Search(t.Context(), &req, trail.head, renamed, bytes.Clone, func(line []byte) error {
 		found = append(found, auditformat.SeqOf(line))
 		return nil
 	})

@@ -53,6 +53,7 @@ var rules = []rule{
 	{entry.Level9, checkRollingTasks},
 	{entry.Level9, checkLinkTargets},
 	{entry.Level9, checkCodeParameters},
+	{entry.Level9, checkOutputUploads},
 }
 
 // allWork is the subject of a gap that is not about one definition.

@@ -19,13 +19,17 @@ func Redact(line []byte) (_ []byte, found bool) {
 	if json.Unmarshal(line, &r) != nil || !unsealed.RedactRecord(&r) {
 		return line, false
 	}
+	return EncodeRedacted(&r), true
+}
 
+// EncodeRedacted returns the line of a record from which something was removed.
+func EncodeRedacted(r *fleet.AuditRecord) []byte {
 	// entry.EncodeLine would apply its limits again, and could cut the script.
 	var redacted bytes.Buffer
 	e := json.NewEncoder(&redacted)
 	e.SetEscapeHTML(false)
-	if err := e.Encode(&r); err != nil {
+	if err := e.Encode(r); err != nil {
 		panic(err) // unreachable: the record has only strings and numbers
 	}
-	return bytes.TrimSuffix(redacted.Bytes(), []byte("\n")), true
+	return bytes.TrimSuffix(redacted.Bytes(), []byte("\n"))
 }
