@@ -197,12 +197,11 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 		items = nil
 	}
 
-	x.Items = filterStorable(im, items, entry.MaxDocument)
+	x.Items = filterStorable(im, im.WithoutCredentials(items), entry.MaxDocument)
 	im.Secrets = filterStorable(im, im.Secrets, secrets.MaxValue)
 	if err := x.checkReplacedFiles(); err != nil {
 		return nil, err
 	}
-	im.WarnOfCredentials(x.Items)
 	x.removePlaintextSecrets(im)
 	return x, nil
 }

@@ -13,7 +13,7 @@ func (im *Import) withholdCredentials(existing map[string]*Item) {
 	seen := map[any]bool{}
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
 		n := im.items[key]
-		kind := credentialKind(&n.Item)
+		kind := CredentialKind(n.Name, n.Content)
 		isPlain := n.Type == Parameter && n.hasContent && !n.secret && !encryptedValue().Match(n.Content)
 		if kind == "" || !isPlain || n.Attributes[AttributeType] != "" {
 			continue
@@ -38,13 +38,16 @@ func (im *Import) withholdCredentials(existing map[string]*Item) {
 	}
 }
 
-// WarnOfCredentials adds a warning for each document or other definition that seems to hold a credential.
-// Unlike a parameter, it cannot be imported as a secret.
-func (im *Import) WarnOfCredentials(items []*Item) {
-	for _, item := range items {
-		if kind := credentialKind(item); kind != "" && item.Type != Parameter {
-			im.warn(`before you commit the folder, store it with "fleet param put NAME --secret" and refer to it as {{ssm:NAME}}`,
-				"%s seems to contain %s, and the folder holds it in plaintext", item.Name, kind)
+// WithoutCredentials leaves out each document or other definition that contains a private key or an access
+// token. Unlike a parameter, it cannot be imported as a secret.
+func (im *Import) WithoutCredentials(items []*Item) []*Item {
+	return slices.DeleteFunc(items, func(item *Item) bool {
+		hasCredential := HasPrivateKey(string(item.Content)) || accessToken().Match(item.Content)
+		if !hasCredential || item.Type == Parameter || im.AsString {
+			return false
 		}
-	}
+		im.skip(`store the secret with "fleet param put NAME --secret", and replace it in the input with {{ssm:NAME}}; `+
+			"if it is not a secret, add --type String", "%s seems to contain %s", item.Name, CredentialKind("", item.Content))
+		return true
+	})
 }

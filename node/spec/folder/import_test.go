@@ -216,7 +216,7 @@ func TestCredentialKind(t *testing.T) {
 		"/kim/ssh_key=ssh-ed25519 AAAAC3 kim@desk": false, "/url=postgres://app:${PASSWORD}@db1": false, "/url=postgres://app:$x1@db1": true,
 	} {
 		name, value, _ := strings.Cut(text, "=")
-		if got := credentialKind(&Item{Type: Parameter, Name: name, Content: []byte(value)}); (got != "") != want {
+		if got := CredentialKind(name, []byte(value)); (got != "") != want {
 			t.Errorf("%s: got %q, want a warning: %v", text, got, want)
 		}
 	}
@@ -235,6 +235,37 @@ func TestImportWithholdsCredentialsAndTheirCopies(t *testing.T) {
 	}
 }
 
+func TestImportLeavesOutDocumentsWithKeys(t *testing.T) {
+	const label = "-----BEGIN PRIVATE KEY-----"
+	items := func() []*Item {
+		return []*Item{
+			{Type: Document, Name: "install", Content: []byte(`["echo '` + label + `\n` + strings.Repeat("A", 64) + `'"]`)},
+			{Type: Document, Name: "search", Content: []byte(`["grep -rl -e '` + label + `' /home"]`)},
+		}
+	}
+
+	im := new(Import)
+	if kept := im.WithoutCredentials(items()); len(kept) != 1 || kept[0].Name != "search" {
+		t.Errorf("kept %v, want only the document that searches for keys", kept)
+	}
+	wantNotes(t, im.Left, "install seems to contain a private key")
+	if kept := (&Import{AsString: true}).WithoutCredentials(items()); len(kept) != 2 {
+		t.Errorf("with the type String, kept %v, want both", kept)
+	}
+}
+
+// Whatever is masked must be part of the input.
+func FuzzCredentialsIn(f *testing.F) {
+	f.Add([]byte("PORT=80\nexport DB_PASSWORD='x'\r\n-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"))
+	f.Fuzz(func(t *testing.T, file []byte) {
+		for _, found := range CredentialsIn(file) {
+			if !strings.Contains(string(file), string(found)) {
+				t.Errorf("%q is not in %q", found, file)
+			}
+		}
+	})
+}
+
 func FuzzImport(f *testing.F) {
 	for _, seed := range []string{
 		"A=\"x\\t${B}\"\nexport B='y'\\''z'\n", "name;value\n/a;1\n", `{"Parameters": [{"Name": "/a", "Type": "SecureString", "Value": "x", "Labels": ["l"]}]}`,
@@ -245,6 +276,6 @@ func FuzzImport(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		im := &Import{WithSecrets: true}
 		im.File("-", b)
-		im.WarnOfCredentials(im.Items())
+		im.WithoutCredentials(im.Items())
 	})
 }

@@ -109,7 +109,7 @@ func parseParameter(name string, v *value) (*Item, error) {
 	switch {
 	case content.Kind == datafile.List:
 		item.set(AttributeType, stringList)
-	case isString && credentialKind(item) != "": // for any other value, it is the default
+	case isString && CredentialKind(name, item.Content) != "": // for any other value, it is the default
 		item.set(AttributeType, plainString)
 	}
 	return item, nil

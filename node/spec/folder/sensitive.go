@@ -21,6 +21,9 @@ var (
 	// privateKey matches the start of a key in the format of PEM, PuTTY or age.
 	privateKey = lazyRegexp(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY|PuTTY-User-Key-File-|AGE-SECRET-KEY-1`)
 
+	// privateKeyData matches a PEM label that a key follows, unlike one that a script searches for.
+	privateKeyData = lazyRegexp(`-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----(\s|\\n)+[A-Za-z0-9+/]{40}`)
+
 	// accessToken matches the tokens of GitHub, GitLab, Slack and Stripe, and Slack's webhook URLs.
 	accessToken = lazyRegexp(`\b(gh[pousr]_\w{30}|github_pat_\w{20}|glpat-[\w-]{20}|xox[abprs]-\w{8}|[rs]k_live_\w{10})|hooks\.slack\.com/services/\w`)
 
@@ -44,30 +47,51 @@ var (
 
 // CredentialKind returns what kind of credential a named value seems to be, such as "a password", or "".
 func CredentialKind(name string, value []byte) string {
-	return credentialKind(&Item{Type: Parameter, Name: name, Content: value})
-}
-
-// credentialKind is CredentialKind for an item of any type.
-func credentialKind(item *Item) string {
 	switch {
-	case privateKey().Match(item.Content):
+	case privateKey().Match(value):
 		return "a private key"
-	case accessToken().Match(item.Content):
+	case accessToken().Match(value):
 		return "an access token"
-	case item.Type != Parameter:
-		return ""
-	case embeddedPassword().Match(item.Content):
+	case embeddedPassword().Match(value):
 		return "a password"
 	}
 
 	// The value reveals nothing, so try the name. /app/dbPassword becomes _app_db_password.
-	name := strings.ToLower(camelCase().ReplaceAllString(item.Name, "${1}_$2"))
+	name = strings.ToLower(camelCase().ReplaceAllString(name, "${1}_$2"))
 	name = strings.NewReplacer("/", "_", "-", "_", ".", "_").Replace(name)
 
-	if credentialName().MatchString(name) && !harmlessValue().Match(item.Content) {
+	if credentialName().MatchString(name) && !harmlessValue().Match(value) {
 		return "a password or key"
 	}
 	return ""
+}
+
+// HasPrivateKey reports whether a text contains the data of a private key in the PEM format.
+func HasPrivateKey(text string) bool {
+	return strings.Contains(text, "PRIVATE KEY") && privateKeyData().MatchString(text)
+}
+
+var (
+	privateKeyBlock = lazyRegexp(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY[A-Z ]*-----\s.*?-----END [A-Z0-9 ]+-----`)
+
+	// assignment matches a line such as `export TOKEN="x"` or `token: x`, and captures the name and the value.
+	assignment = lazyRegexp(`^(?:export )?["']?([\w.-]+)["']?\s*(?:=|: )\s*["']?(.*?)["']?,?$`)
+)
+
+// CredentialsIn returns the parts of a file that seem to be credentials: private keys, the values of
+// settings, and other lines that contain one.
+func CredentialsIn(file []byte) [][]byte {
+	found := privateKeyBlock().FindAll(file, -1)
+	for line := range bytes.Lines(privateKeyBlock().ReplaceAll(file, []byte("\n"))) {
+		name, value := "", bytes.TrimSpace(line)
+		if m := assignment().FindSubmatch(value); m != nil {
+			name, value = string(m[1]), m[2]
+		}
+		if CredentialKind(name, value) != "" {
+			found = append(found, value)
+		}
+	}
+	return found
 }
 
 // undecrypted matches what is returned for a SecureString without WithDecryption:
