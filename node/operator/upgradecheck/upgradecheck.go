@@ -35,7 +35,7 @@ type Report struct {
 
 // A Stop is work that the new release will deny.
 type Stop struct {
-	Type   string `json:"Type"` // "window", "association", "runbook" or "role"
+	Type   string `json:"Type"` // "window", "association", "runbook", "role" or "parameter"
 	Name   string `json:"Name"`
 	Reason string `json:"Reason"`
 	Remedy string `json:"Remedy"`
@@ -54,6 +54,9 @@ var rules = []rule{
 	{entry.Level9, checkLinkTargets},
 	{entry.Level9, checkCodeParameters},
 	{entry.Level9, checkOutputUploads},
+	{entry.Level9, checkPlainParameters},
+	{entry.Level9, checkWindowVariables},
+	{entry.Level9, checkAssociationVariables},
 }
 
 // allWork is the subject of a gap that is not about one definition.
