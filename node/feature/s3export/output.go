@@ -43,18 +43,15 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 		return nil
 	}
 
-	// Hosts of release 0.6.0 do not mask their output. If their command uses a secret, its output is
-	// withheld. Any other script can still fetch the secrets that its host is granted, so those are masked.
-	var withhold bool
-	secretsToMask := new(mask.Set)
-	if !u.host.MasksOutput(host) {
-		withhold = u.exposesSecret(c)
-		granted, err := u.host.GrantedSecrets(host)
-		if err != nil {
-			return err
-		}
-		secretsToMask.Add(granted...)
+	// Hosts of release 0.6.0 do not mask their output, so it is withheld if the command uses a secret. The
+	// granted secrets are masked in any case, because the host may have been upgraded since it ran.
+	withhold := !u.host.MasksOutput(host) && u.exposesSecret(c)
+	granted, err := u.host.GrantedSecrets(host)
+	if err != nil {
+		return err
 	}
+	secretsToMask := new(mask.Set)
+	secretsToMask.Add(granted...)
 
 	streamNames := []string{"stdout", "stderr"}
 	var firstRejection error

@@ -106,8 +106,8 @@ func TestOnlyOutputOfOldHostsIsMaskedOrWithheld(t *testing.T) {
 
 		v.hostMasks = true
 		testcheck.NoError(t, uploader(t, server, name, v).Output(t.Context(), id, host, ""))
-		if got := server.Objects(t)[name+"/"+id+"/"+host+"/p/s/stdout"]; got != "hunter2" {
-			t.Errorf("%s: got %q from a host that masks, want what it stored", name, got)
+		if got := server.Objects(t)[name+"/"+id+"/"+host+"/p/s/stdout"]; got != "***2" {
+			t.Errorf("%s: got %q from a host that masks, want its output without the granted secret", name, got)
 		}
 	}
 }
