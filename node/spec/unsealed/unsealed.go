@@ -1,17 +1,17 @@
 // Package unsealed finds and redacts the input that clients up to release 0.6.0 put into a command's
 // parameters in clear: stdin, and the values of --env. The log and the audit trail cannot be rewritten,
-// so readers get redacted copies.
+// so readers get redacted copies. The same applies to a document's parameter that is a literal password.
 package unsealed
 
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"fleet/node/fleet"
 )
 
 const (
-	scriptDocument       = "Fleet-RunShellScript"
 	scriptParameter      = "commands"
 	environmentParameter = "environment"
 )
@@ -53,7 +53,7 @@ func Unmark(parameters map[string][]string) {
 }
 
 func hasUnmarkedVariables(document string, parameters map[string][]string) bool {
-	hasVariables := document == scriptDocument && len(parameters[environmentParameter]) > 0
+	hasVariables := document == fleet.ScriptDocument && len(parameters[environmentParameter]) > 0
 	return hasVariables && !slices.Contains(parameters[fleet.ValuesMarker], PlainMarker)
 }
 
@@ -70,6 +70,12 @@ func Redact(document string, parameters map[string][]string) (_ map[string][]str
 		variables, redactedNames := redactVariables(parameters[environmentParameter])
 		redacted[environmentParameter] = variables
 		names = append(names, redactedNames...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		if value := strings.Join(parameters[name], "\n"); isPassword(name, value) {
+			redacted[name] = []string{placeholder(len(value), false)}
+			names = append(names, name)
+		}
 	}
 
 	if len(names) == 0 {

@@ -27,7 +27,7 @@ func wrap(script, input string) []string {
 // record returns the audit record of a command, within the limits of a line.
 func record(t *testing.T, parameters map[string][]string) *fleet.AuditRecord {
 	r := &fleet.AuditRecord{}
-	r.Detail = map[string]string{"Document": scriptDocument}
+	r.Detail = map[string]string{"Document": fleet.ScriptDocument}
 	r.Parameters = map[string]string{}
 	for name, items := range parameters {
 		r.Parameters[name] = strings.Join(items, "\n")
@@ -45,7 +45,7 @@ func TestRedact(t *testing.T) {
 		scriptParameter:      wrap("cat >key", "hunter2"),
 		environmentParameter: {"PW=a=b", "EMPTY=", "REF={{ssm-secure:/db}}"},
 	}
-	got, found := Redact(scriptDocument, given)
+	got, found := Redact(fleet.ScriptDocument, given)
 
 	script := wrap("cat >key", "")
 	script[4] = "(redacted: 7 bytes)"
@@ -62,9 +62,22 @@ func TestRedact(t *testing.T) {
 	}
 }
 
+func TestRedactPasswordParameters(t *testing.T) {
+	got, _ := Redact("AddUser", map[string][]string{
+		"DbPassword": {"hunter22"}, "Password": {"{{ssm:/db/password}}"}, "PasswordLength": {"12"},
+	})
+	want := map[string][]string{
+		"DbPassword": {"(redacted: 8 bytes)"}, "Password": {"{{ssm:/db/password}}"}, "PasswordLength": {"12"},
+		RedactedParameter: {"DbPassword"},
+	}
+	if !maps.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestOrdinaryCommandsStayWhole(t *testing.T) {
 	marked := map[string][]string{environmentParameter: {"LANG=C"}, fleet.ValuesMarker: {"true"}}
-	MarkPlain(scriptDocument, marked)
+	MarkPlain(fleet.ScriptDocument, marked)
 
 	for name, parameters := range map[string]map[string][]string{
 		"marked variables":     marked,
@@ -76,7 +89,7 @@ func TestOrdinaryCommandsStayWhole(t *testing.T) {
 		"code in the inner script": {scriptParameter: wrap(inputLine+"\n/sbin/reboot\nEND\ntrue", "")},
 		"not only base64":          {scriptParameter: slices.Replace(wrap("true", ""), 4, 5, "aGk= ; reboot")},
 	} {
-		if got, found := Redact(scriptDocument, parameters); found || RedactRecord(record(t, parameters)) {
+		if got, found := Redact(fleet.ScriptDocument, parameters); found || RedactRecord(record(t, parameters)) {
 			t.Errorf("%s: redacted to %q", name, got)
 		}
 	}
@@ -85,7 +98,7 @@ func TestOrdinaryCommandsStayWhole(t *testing.T) {
 	}
 
 	Unmark(marked)
-	if _, found := Redact(scriptDocument, marked); !found || !slices.Equal(marked[fleet.ValuesMarker], []string{"true"}) {
+	if _, found := Redact(fleet.ScriptDocument, marked); !found || !slices.Equal(marked[fleet.ValuesMarker], []string{"true"}) {
 		t.Errorf("Unmark left %q", marked)
 	}
 }
@@ -128,7 +141,7 @@ func FuzzRedact(f *testing.F) {
 			want[4] = placeholder(len(input), false)
 		}
 		for _, items := range [][]string{wrap(script, input), {strings.Join(wrap(script, input), "\n")}} {
-			got, _ := Redact(scriptDocument, map[string][]string{scriptParameter: items})
+			got, _ := Redact(fleet.ScriptDocument, map[string][]string{scriptParameter: items})
 			if strings.Join(got[scriptParameter], "\n") != strings.Join(want, "\n") {
 				t.Errorf("got %q, want %q", got[scriptParameter], want)
 			}

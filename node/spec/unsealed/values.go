@@ -81,6 +81,11 @@ func redactStdin(items []string) (_ []string, found bool) {
 // referencePattern matches a value that only names a stored parameter.
 var referencePattern = lazyregexp.New(`^\{\{\s*ssm(-secure)?:[^{}]*\}\}$`)
 
+// isPassword reports whether a document's parameter is a literal password. The audit trail never has those.
+func isPassword(name, value string) bool {
+	return strings.HasSuffix(strings.ToLower(name), "password") && value != "" && !referencePattern.MatchString(value)
+}
+
 // redactVariables replaces the values in a list of NAME=VALUE, and returns the names of those variables.
 func redactVariables(variables []string) (redacted, names []string) {
 	for _, variable := range variables {
