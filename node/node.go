@@ -325,6 +325,7 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Reserve:  n.space,
 		Plugins:  n.plugins(),
 		Secret:   n.paramEndpoint.Secret,
+		InputKey: n.paramEndpoint.InputKey,
 		Rollout:  n.associations.Rollout,
 		Release:  n.associations.Release,
 		Personal: n.accounts,

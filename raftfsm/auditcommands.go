@@ -105,7 +105,7 @@ func (s *step) auditNewCommand(c *fleet.Command, asked fleet.Activity) {
 	a.Detail["Notify"] = strings.Join(c.Notify, ",")
 	a.Hosts = AuditHosts(s.View, c.Targets[:min(len(c.Targets), entry.MaxLineHosts)]...)
 
-	parameters, uses := auditedParameters(c)
+	parameters, uses := s.auditedParameters(c)
 	a.Parameters = parameters
 	a.Detail["Uses"] = strings.Join(uses, ",")
 	s.record(a)
@@ -113,7 +113,7 @@ func (s *step) auditNewCommand(c *fleet.Command, asked fleet.Activity) {
 
 // auditedParameters returns a command's parameters without literal passwords. For the stored
 // definitions that the command carries, it returns only their sorted references.
-func auditedParameters(c *fleet.Command) (shown map[string]string, uses []string) {
+func (s *step) auditedParameters(c *fleet.Command) (shown map[string]string, uses []string) {
 	var parameters map[string][]string
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		panic(err) // newCommand encoded them
@@ -125,6 +125,8 @@ func auditedParameters(c *fleet.Command) (shown map[string]string, uses []string
 		switch {
 		case name == policy.CarriedTypes:
 		// Not audited.
+		case name == fleet.InputParameter && s.Features() >= auditInputLevel:
+			shown[name] = fleet.DescribeInput(values)
 		case name == policy.CarriedDocuments, name == policy.CarriedParameters, carriesBaselines:
 			for _, carried := range values { // each value is a reference, a newline and the stored content
 				if reference, _, found := strings.Cut(carried, "\n"); found {

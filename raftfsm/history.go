@@ -23,6 +23,7 @@ const (
 	auditDataSyncLevel  = entry.Level7 // lines describe the export of inventory to S3
 	auditIssuerLevel    = entry.Level7 // lines name the issuer of a lease that has a person's name
 	auditApprovalsLevel = entry.Level7 // lines describe requests for approval, and what they allowed
+	auditInputLevel     = entry.Level9 // lines have the names and sizes of sealed input, instead of its ciphertext
 )
 
 // Permissions.

@@ -147,6 +147,9 @@ type Config struct {
 	// OpenSecret decrypts a parameter value.
 	OpenSecret func(name string, sealed []byte) ([]byte, error)
 
+	// InputKey decrypts the key of a command's sealed input.
+	InputKey func(*state.Store, *fleet.Command) ([]byte, error)
+
 	// Reach opens a connection to the port of a host, for a session.
 	Reach func(ctx context.Context, node fleet.NodeID, source string) (net.Conn, error)
 

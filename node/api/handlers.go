@@ -123,6 +123,7 @@ func (s *Server) newHandlers() *handlers {
 	h.secrets = &secretapi.Handlers{
 		StateWriter: cfg.StateWriter,
 		OpenSecret:  cfg.OpenSecret,
+		InputKey:    cfg.InputKey,
 	}
 	h.sessions = &sessionapi.Handlers{
 		Reach:     cfg.Reach,

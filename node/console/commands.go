@@ -108,6 +108,9 @@ func commandGet(ctx context.Context, c *caller, req struct{ ID string }) (comman
 
 	row := commandRowOf(*cmd)
 	row.Parameters = cmd.Parameters
+	if input := fleet.DescribeInput(cmd.Parameters[fleet.InputParameter]); input != "" {
+		row.Parameters["sealed input"] = []string{input}
+	}
 	maps.DeleteFunc(row.Parameters, func(name string, _ []string) bool { return document.IsCarried(name) })
 	return row, nil
 }

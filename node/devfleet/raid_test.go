@@ -238,6 +238,10 @@ func byAgent() map[string][]attack {
 			})}},
 		rpc.MethodPatchBegin.Name: {{"of no installation", refusedByLeader, unary(rpc.MethodPatchBegin, always(rpc.PatchBeginRequest{}))}},
 		rpc.MethodGranted.Name:    {{"what its labels give it", harmless, unary(rpc.MethodGranted, always(rpc.GrantedRequest{}))}},
+		rpc.MethodInputKey.Name: {{"of another host's command", refusedByMember, unary(rpc.MethodInputKey,
+			func(r *raid, _ endpoint) (*rpc.InputKeyRequest, error) {
+				return &rpc.InputKeyRequest{Command: r.order.id}, nil
+			})}},
 		rpc.MethodReportSession.Name: {{"of no session of its own", refusedByMember, unary(rpc.MethodReportSession,
 			func(r *raid, _ endpoint) (*rpc.SessionReport, error) {
 				return &rpc.SessionReport{Summary: fleet.SessionSummary{CommandId: r.order.id}}, nil

@@ -50,6 +50,9 @@ const (
 	// that the association has left it out of service.
 	ReleaseDrain = "FleetReleaseDrain"
 
+	// Input is the command's standard input and secret variables; see fleet.SealedInput.
+	Input = fleet.InputParameter
+
 	// fromStep marks a set of parameters that a step passes to a nested document. References in
 	// those values were already expanded, so any that remain are literal text. The marker is never
 	// sent.
@@ -74,7 +77,7 @@ const (
 func IsCarried(parameter string) bool {
 	switch parameter {
 	case Documents, Stored, StoredTypes, NeedsUpgrade, CheckNeedsUpgrade, PackageCheckNeedsUpgrade, DryRunOnly,
-		Needs, Tunnels, Association, Hooks, ReleaseDrain, fromStep:
+		Needs, Tunnels, Association, Hooks, ReleaseDrain, Input, fromStep:
 		return true
 	}
 	return false
@@ -83,7 +86,7 @@ func IsCarried(parameter string) bool {
 // RefuseHostMarkers fails if the parameters of a task or step have a reserved name that changes how
 // a host runs d. The error is that of release 0.4.0, which does not know these names.
 func RefuseHostMarkers(d *Document, parameters map[string][]string) error {
-	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, Needs, ReleaseDrain} {
+	for _, name := range []string{DryRunOnly, Hooks, PackageCheckNeedsUpgrade, Needs, ReleaseDrain, Input} {
 		if _, set := parameters[name]; set {
 			return d.unknownParameter(name)
 		}

@@ -25,6 +25,7 @@ const (
 	CanBeAbandoned     Capability = "Abandonment"   // it does not start an interrupted scan again; see AbandonOffline
 	CanLimitChecks     Capability = "LimitedChecks" // it skips the steps that ignore the parameter Check
 	CanConvertScripts  Capability = "ScriptConversion"
+	CanOpenInput       Capability = "SealedInput"
 )
 
 type capabilityEntry struct {
@@ -45,6 +46,7 @@ var capabilities = []capabilityEntry{
 	{CanBeAbandoned, "abandoning a scan"},
 	{CanLimitChecks, "a check of steps that ignore Check"},
 	{CanConvertScripts, "scripts with CRLF line endings or a byte order mark"},
+	{CanOpenInput, "sealed input (--stdin and --env NAME)"},
 }
 
 // position returns the index in capabilities, or -1 if only a newer release has c.

@@ -25,11 +25,17 @@ type DescribeSecretKeyResult struct {
 // GetSecretsRequest asks for the plaintext of secret parameters.
 type GetSecretsRequest struct {
 	Names []string `json:"Names"` // "name", "name:3", "name:label"; at most MaxNames
+
+	InputOf CommandID `json:"InputOf,omitempty"` // instead of Names, asks for the sealed input of a command
 }
 
 // GetSecretsResult has the values in the order of the names.
 type GetSecretsResult struct {
 	Values []string `json:"Values"`
+
+	// For InputOf: the values of InputParameter, and the key that opens them.
+	SealedInput []string `json:"SealedInput,omitempty"`
+	InputKey    []byte   `json:"InputKey,omitempty"`
 }
 
 // CompareSecretRequest asks whether a version of a secret has a value.

@@ -2,22 +2,20 @@ package secrets
 
 import (
 	"errors"
-	"flag"
 	"io/fs"
 	"os"
 	"testing"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
 )
-
-var update = flag.Bool("update", false, "make the golden files that are not there")
 
 // golden returns a file that is generated only once, because encryption is randomized.
 func golden(t *testing.T, path string, make func() ([]byte, error)) []byte {
 	t.Helper()
 	b, err := os.ReadFile(path)
-	if *update && errors.Is(err, fs.ErrNotExist) {
+	if *testcheck.Update && errors.Is(err, fs.ErrNotExist) {
 		if b, err = make(); err == nil {
 			err = os.WriteFile(path, b, 0o644)
 		}

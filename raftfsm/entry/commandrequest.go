@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"unicode"
@@ -330,35 +331,50 @@ func (r *SendCommandV1) checkParameters() error {
 func (r *SendCommandV1) Digest() fleet.Digest { return digestOf(r.DocumentHash) }
 
 // Permission returns the permission that the request needs on each target.
-func (r *SendCommandV1) Permission() policy.Request {
+func (r *SendCommandV1) Permission() policy.Request { return r.PermissionAt(Level9) }
+
+// PermissionAt is Permission for Apply. The role must allow fleet.NeedsParameter below Level8, and
+// fleet.InputParameter below Level9.
+func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
 	need := policy.Request{
 		Operation:  policy.SendCommand,
 		Account:    policy.Account(r.RunAs),
 		Document:   r.DocumentName,
 		SHA256:     r.DocumentHash,
-		Parameters: r.Parameters,
+		Parameters: maps.Clone(r.Parameters),
 	}
 	if policy.IsSession(r.DocumentName, r.DocumentHash, r.Parameters) {
 		need.Operation = policy.StartSession
 		need.Tunnels = r.Parameters[policy.TunnelsParameter]
 	}
-	if r.checksPackage() || r.namesCapabilities() {
-		// fleet adds these markers itself, so the operator's role does not have to allow them.
-		need.Parameters = maps.Clone(r.Parameters)
-		delete(need.Parameters, policy.PackageCheckParameter)
+
+	// fleet adds these markers itself, so the operator's role does not have to allow them.
+	delete(need.Parameters, policy.PackageCheckParameter)
+	if level >= Level8 {
 		delete(need.Parameters, fleet.NeedsParameter)
+	}
+	if level >= Level9 && r.DocumentName == fleet.ScriptDocument {
+		replaceSealedInput(need.Parameters)
 	}
 	return need
 }
 
-func (r *SendCommandV1) checksPackage() bool {
-	_, marked := r.Parameters[policy.PackageCheckParameter]
-	return marked
-}
+// replaceSealedInput turns sealed input into unknown values of the parameters that can do the same. A role
+// that allows any script then allows stdin, and one that allows any variable allows sealed variables.
+func replaceSealedInput(parameters map[string][]string) {
+	input, err := fleet.ParseSealedInput(parameters[fleet.InputParameter])
+	if err != nil {
+		return // a damaged parameter remains, and no rule lists it
+	}
 
-func (r *SendCommandV1) namesCapabilities() bool {
-	_, marked := r.Parameters[fleet.NeedsParameter]
-	return marked
+	delete(parameters, fleet.InputParameter)
+	for _, item := range input.Items {
+		equivalent := "environment"
+		if item.Name == fleet.StdinName {
+			equivalent = "commands"
+		}
+		parameters[equivalent] = append(slices.Clip(parameters[equivalent]), fleet.InputParameter)
+	}
 }
 
 // NamesOnOffline reports whether an encoded SendCommandV1 has the field OnOffline, which voters below
@@ -373,13 +389,4 @@ func NamesOnOffline(request []byte) bool {
 func NamesOfflineHosts(request []byte) bool {
 	var fields struct{ OfflineInstanceIds json.RawMessage }
 	return json.Unmarshal(request, &fields) == nil && fields.OfflineInstanceIds != nil
-}
-
-// PermissionAt is Permission for Apply. Below Level8, the role must allow fleet.NeedsParameter.
-func (r *SendCommandV1) PermissionAt(level uint32) policy.Request {
-	need := r.Permission()
-	if level < Level8 && r.namesCapabilities() {
-		need.Parameters[fleet.NeedsParameter] = r.Parameters[fleet.NeedsParameter]
-	}
-	return need
 }

@@ -203,6 +203,7 @@ func (v *Voter) buildServers() {
 	signOn := &ssologin.Service{Host: v, OpenSecret: v.keyring.Open, Commit: v.StateWriter.Login}
 	v.API = api.NewServer(api.Config{
 		OpenSecret:  v.keyring.Open,
+		InputKey:    v.keyring.InputKey,
 		Reach:       v.sessionRoutes.Reach,
 		Recording:   v.recordings.Read,
 		Sessions:    v.recordings.List,

@@ -166,7 +166,7 @@ func (v *Voter) CompleteRecording(ctx context.Context, id fleet.CommandID, to io
 // MasksOutput reports whether a host is known to mask secrets itself. Those of release 0.6.0 do not, and
 // they lack every capability that came with masking.
 func (v *Voter) MasksOutput(host fleet.NodeID) bool {
-	return host == v.ID() || !v.Heard(host).Capabilities.Lacks(fleet.CanConvertScripts)
+	return host == v.ID() || !v.Heard(host).Capabilities.Lacks(fleet.CanOpenInput)
 }
 
 // GrantedSecrets returns the values of the secrets that a host may read.

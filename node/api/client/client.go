@@ -227,6 +227,9 @@ func (c *Client) FleetName() string { return c.cred.Name }
 // Operator returns the name of the credential's operator.
 func (c *Client) Operator() fleet.OperatorName { return c.cred.Operator }
 
+// KeyID identifies the key that signs the next request.
+func (c *Client) KeyID() fleet.KeyID { return c.currentLink().key.Public().ID() }
+
 // Node returns the quorum member that the client last connected to.
 func (c *Client) Node() fleet.NodeID {
 	c.mu.Lock()

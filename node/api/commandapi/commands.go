@@ -109,7 +109,10 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 
 		view := viewForCaller(c, cmd, singleCommand)
 		view.Person = string(store.CommandPerson(cmd))
-		addModeParameters(&view, cmd)
+		addReserved(&view, cmd, document.DryRunOnly, document.ReleaseDrain)
+		if singleCommand {
+			addReserved(&view, cmd, document.Input) // too large for a list
+		}
 		if archiveErr != nil {
 			view.Status, view.StatusDetails = unknownStatus, unknownStatus
 		}
@@ -236,14 +239,14 @@ func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
 	return n
 }
 
-// addModeParameters shows the reserved parameters that keep a command from applying its document. Without
-// them, a client that repeats the command would apply it.
-func addModeParameters(view *ssm.Command, cmd *fleet.Command) {
+// addReserved shows reserved parameters. It is for those without which a client that repeats the command
+// would do something else, such as apply what was a dry run.
+func addReserved(view *ssm.Command, cmd *fleet.Command, names ...string) {
 	var parameters wire.StringMap
 	if wire.Unmarshal(cmd.Parameters, &parameters) != nil {
 		return // it has none
 	}
-	for _, name := range []string{document.DryRunOnly, document.ReleaseDrain} {
+	for _, name := range names {
 		if values, set := parameters[name]; set {
 			if view.Parameters == nil {
 				view.Parameters = map[string][]string{}

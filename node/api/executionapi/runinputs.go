@@ -140,6 +140,7 @@ func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed
 		return view
 	}
 	view.Obstacle = err.Error()
+	redactSubject(sc, e, view)
 	if sc.HidesRunValues(e) { // Subject has the run's values
 		view.Subject = ""
 	}

@@ -86,6 +86,9 @@ func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store
 // GetSecrets decrypts secret parameters for an authorized operator.
 func (h *Handlers) GetSecrets(_ context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.GetSecretsRequest) (*fleet.GetSecretsResult, error) {
+	if req.InputOf != "" {
+		return h.getInput(c, store, req.InputOf)
+	}
 	if len(req.Names) > fleet.MaxNames {
 		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}

@@ -82,9 +82,9 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
 			remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
-			remoterun.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
+			remoterun.Opt.Stdin.Define("send stdin, up to 96 KiB and sealed, to the command on every host", "i"),
 			remoterun.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line, bash for bash syntax, or /bin/sh, and PowerShell on Windows"),
-			remoterun.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable", "e"),
+			remoterun.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value as a secret; repeatable", "e"),
 			opt.User.Define("run as `USER` instead of root", "u"),
 			remoterun.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),
 			opt.Comment.Define("`TEXT` to store with the command"),

@@ -134,7 +134,7 @@ func BuildScriptCommand(env *cmdenv.Env, c *cli.Context, options run.Options) (*
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
 
-	variables, err := readVariables(env, c)
+	typed, local, err := readVariables(env, c)
 	if err != nil {
 		return nil, err
 	}
@@ -143,35 +143,35 @@ func BuildScriptCommand(env *cmdenv.Env, c *cli.Context, options run.Options) (*
 		return nil, err
 	}
 
-	s.Env = variables
+	s.Env, s.Secrets = typed, local
 	s.Workdir = Opt.Workdir.Get(c)
 	s.Timeout = timeout
 	return run.Shell(s, options)
 }
 
 // readVariables reads --env and validates it as the hosts will. A bare NAME passes the local
-// value, which keeps it out of "ps".
-func readVariables(env *cmdenv.Env, c *cli.Context) ([]string, error) {
-	values := Opt.Env.Get(c)
-	all := slices.Clone(values)
-	for i, v := range all {
-		name, _, ok := strings.Cut(v, "=")
-		if !ok {
-			value := env.Getenv(name)
+// value, which keeps it out of "ps". Both results have the form NAME=VALUE.
+func readVariables(env *cmdenv.Env, c *cli.Context) (typed, local []string, _ error) {
+	for _, v := range Opt.Env.Get(c) {
+		name, value, hasValue := strings.Cut(v, "=")
+		if hasValue {
+			typed = append(typed, v)
+		} else {
+			value = env.Getenv(name)
 			if value == "" {
-				return nil, cmdenv.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
+				return nil, nil, cmdenv.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
 					WithHint("to set an empty value, use --env NAME=")
 			}
-			v = name + "=" + value
-			all[i] = v
+			local = append(local, name+"="+value)
 		}
-		if err := operator.CheckText(v); err != nil {
-			return nil, cmdenv.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
+
+		if err := operator.CheckText(name + value); err != nil {
+			return nil, nil, cmdenv.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
 		}
 	}
 
-	if err := process.CheckCommandEnv(all); err != nil {
-		return nil, cmdenv.Usagef("--env: %s", err)
+	if err := process.CheckCommandEnv(slices.Concat(typed, local)); err != nil {
+		return nil, nil, cmdenv.Usagef("--env: %s", err)
 	}
-	return all, nil
+	return typed, local, nil
 }

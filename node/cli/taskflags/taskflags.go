@@ -183,6 +183,11 @@ func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string)
 		if err != nil {
 			return nil, err
 		}
+		if input := script.SealedInput(); input != "" {
+			return nil, cmdenv.Usagef("--env would store a secret where every reader can see it: %s", input).
+				WithHint("store it with fleet param put --secret, and read it with fleet param exec; " +
+					"set any other value with --env NAME=VALUE, or in the script")
+		}
 
 		// BuildScriptCommand puts the script in the parameter "commands", but a task has a field for it.
 		values := maps.Clone(script.Parameters())

@@ -77,6 +77,9 @@ type Config struct {
 	// reader gets a newer one, until stop is called. It may be nil.
 	WatchSecrets func(account process.Account, add func(secrets ...[]byte)) (stop func())
 
+	// InputKey returns the key of a command's sealed input. If nil, commands with such input fail.
+	InputKey func(ctx context.Context, command fleet.CommandID) ([]byte, error)
+
 	// Rollout is called before the command of an association's rollout runs, and may wait for a
 	// local run. mark is the value of the document.Association parameter. Rollout is optional, and
 	// may return nil.

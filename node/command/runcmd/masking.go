@@ -38,8 +38,8 @@ type secretVersion struct {
 	Version uint32 `msgpack:"v"`
 }
 
-// Mask replaces values in the output and reasons of this step and later ones. Call it before a process
-// can print them. Secrets from OpenSecrets and in a process's environment are masked without it.
+// Mask replaces values in the output and reasons of this step and later ones. Secrets from OpenSecrets,
+// in a process's environment and in sealed input are masked without it.
 func (t *Task) Mask(values ...[]byte) {
 	if t.masking == nil { // no Runner made the task
 		t.masking = &masking{}

@@ -47,6 +47,11 @@ func (r *Runner) starter(k journal.Key, j *job, keeperDir string, attended bool,
 			return process.Exit{}, err
 		}
 		spec.Env = env
+		if !reattached {
+			if err := r.addInput(ctx, j, &spec); err != nil {
+				return process.Exit{}, err
+			}
+		}
 
 		spec.Mark = fmt.Sprintf("%s/%s/%d", r.cfg.Self, k.Command, k.Attempt)
 		spec.Cgroups = r.cfg.Cgroups

@@ -84,6 +84,7 @@ func (k *Keyring) Run(ctx context.Context) error {
 func (k *Keyring) Answer(s *rpc.Server) {
 	rpc.MethodSecretKey.Handle(s, k.handleSecretKey)
 	rpc.MethodGranted.Handle(s, k.answerGranted)
+	rpc.MethodInputKey.Handle(s, k.answerInputKey)
 }
 
 // ask asks a voter to sign the encoded key made or, if made is nil, to generate the next key.

@@ -41,7 +41,7 @@ func codeParameters(r *fleet.AccessRule, d *fleet.DocumentRule, u *uses) []strin
 
 	names := maps.Clone(u.commands)
 	if d.Name == "Fleet-RunShellScript" && allowsAny(d, "environment") {
-		names["environment"] = true // the shell runs what is in BASH_ENV
+		names["environment"] = true // PATH chooses the programs
 	}
 	return slices.Sorted(maps.Keys(names))
 }

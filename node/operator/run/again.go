@@ -44,6 +44,7 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 
 	parameters := map[string][]string{}
 	maps.Copy(parameters, old.Parameters)
+	delete(parameters, fleet.InputParameter) // see reuseInput
 	if r.Timeout != 0 {
 		parameters["executionTimeout"] = Seconds(r.Timeout)
 	}
@@ -83,6 +84,9 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	c.request.DocumentVersion = old.DocumentVersion
 	c.skipsOffline = r.DeliverWithin == 0               // PatchDelivery is meant for hosts that reboot
 	if _, err := c.BindDocument(ctx, api); err != nil { // the original command showed its warnings
+		return nil, nil, err
+	}
+	if err := c.reuseInput(api, &old); err != nil {
 		return nil, nil, err
 	}
 

@@ -34,7 +34,7 @@ func (c *Command) markOffline(ctx context.Context, api *client.Client) {
 		return
 	}
 	offline := longOffline(ctx, api, c.Nodes)
-	if len(offline) == 0 || !acceptsOfflineHosts(ctx, api) {
+	if len(offline) == 0 || !hasLevel9(ctx, api) {
 		return
 	}
 
@@ -71,8 +71,8 @@ func longOffline(ctx context.Context, api *client.Client, hosts []fleet.NodeView
 	return absences
 }
 
-// acceptsOfflineHosts reports whether the fleet's feature level has OfflineInstanceIds.
-func acceptsOfflineHosts(ctx context.Context, api *client.Client) bool {
+// hasLevel9 reports whether the fleet is known to be at feature level 9, which has OfflineInstanceIds.
+func hasLevel9(ctx context.Context, api *client.Client) bool {
 	var caller fleet.GetCallerIdentityResult
 	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &caller)
 	return err == nil && caller.FeatureLevel >= entry.Level9

@@ -19,6 +19,7 @@ import (
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/unsealed"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -73,6 +74,8 @@ type Command struct {
 	parsed   *document.Document // set by BindDocument
 
 	asSSM bool
+
+	inputKey []byte // the key of new sealed input
 
 	skipsOffline bool                           // do not wait for hosts that have long been offline
 	offline      map[fleet.NodeID]time.Duration // those hosts; set by Send
@@ -202,6 +205,11 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		return notes, err
 	}
 
+	if err := c.checkPrivateKeys(); err != nil {
+		return notes, err
+	}
+
+	unsealed.MarkPlain(req.DocumentName, req.Parameters)
 	hosts.Fill(req)
 	return append(notes, c.platformNotes()...), c.CheckSize()
 }
@@ -245,11 +253,14 @@ func (c *Command) Limits() (concurrency, maxErrors string) {
 
 // Send signs and sends a bound command. It runs whether or not anyone waits for it.
 func (c *Command) Send(ctx context.Context, api *client.Client) (ssm.Command, error) {
+	if err := c.sealInputKey(ctx, api); err != nil {
+		return ssm.Command{}, err
+	}
 	c.markOffline(ctx, api)
 
 	var sent ssm.SendCommandResult
 	if err := ops.SendCommand.Call(ctx, api, c.request, &sent); err != nil {
-		return ssm.Command{}, err
+		return ssm.Command{}, c.explainRejectedInput(ctx, api, err)
 	}
 	if sent.Command.TargetCount == 0 && !c.asSSM { // the labels changed after they were looked up
 		return sent.Command, fleet.Errorf(fleet.NotFound, "no hosts match: command %s did not run", sent.Command.CommandId).

@@ -16,6 +16,11 @@ import (
 // Task returns a bound script or document as the task of a rollout on the same hosts. Its
 // documents are pinned. A task has no comment, notifications or delivery time.
 func (c *Command) Task(ctx context.Context, api *client.Client) (fleet.WindowTask, error) {
+	if input := c.SealedInput(); input != "" { // input can be code
+		return fleet.WindowTask{}, operator.Usagef("approvers cannot see sealed input, so it cannot be part of a request: %s", input).
+			WithHint("ask for a lease instead: fleet access request ROLE")
+	}
+
 	req := &c.request
 	ids := operator.Map(c.Nodes, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	slices.Sort(ids)

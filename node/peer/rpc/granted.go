@@ -52,3 +52,13 @@ type ExpiryRequest struct {
 	Name  string `msgpack:"n"`
 	Stamp int64  `msgpack:"s"` // the leader's fleet time
 }
+
+// InputKeyRequest asks a voter for the key of a command's sealed input.
+type InputKeyRequest struct {
+	Command fleet.CommandID `msgpack:"c"`
+}
+
+// InputKeyResponse has the key in plaintext.
+type InputKeyResponse struct {
+	Key []byte `msgpack:"k"`
+}

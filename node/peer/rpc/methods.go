@@ -82,6 +82,9 @@ var (
 	// Returns the parameters granted to a host, in plaintext.
 	MethodGranted = unary[GrantedRequest, GrantedResponse]("Granted", fromAgents, generalQuota, 1<<10, 16<<20, 2, 15*time.Second)
 
+	// Returns the key of a command's sealed input to a target that has not finished it.
+	MethodInputKey = unary[InputKeyRequest, InputKeyResponse]("InputKey", fromAgents, generalQuota, 1<<10, 1<<10, 8, 15*time.Second)
+
 	// A host fetches the associations assigned to it.
 	MethodAssignments = unary[Empty, AssignmentsResponse]("Assignments", fromAgents, generalQuota, 1<<10, 1<<20+1<<10, 2, 5*time.Second)
 	MethodJobs        = unary[JobsRequest, JobsResponse]("Jobs", fromAgents, generalQuota, 32<<10, MaxJobs+16<<10, 1, 2*time.Minute)

@@ -217,6 +217,8 @@ func samples() []any {
 		&DeriveRequest{Execution: command, Repeat: true},
 		&HeartbeatRequest{Capabilities: 0b111},
 		&SessionsResponse{Sessions: []fleet.SessionSummary{{CommandId: command, Chunks: 3}}},
+		&InputKeyRequest{Command: command},
+		&InputKeyResponse{Key: []byte("key")},
 	}
 }
 

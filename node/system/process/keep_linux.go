@@ -64,6 +64,7 @@ type keeperOrder struct {
 // keptSpec holds the fields of a Spec that a keeper needs.
 type keptSpec struct {
 	Args, Env             []string
+	Input                 []byte
 	Dir, User, Mark       string
 	Timeout, Grace, Drain time.Duration
 	DrainLimit            time.Duration
@@ -85,6 +86,7 @@ func newKeeperOrder(spec Spec) keeperOrder {
 	order := keeperOrder{Spec: keptSpec{
 		Args:        spec.Args,
 		Env:         spec.Env,
+		Input:       spec.Input,
 		Dir:         spec.Dir,
 		User:        spec.User,
 		Mark:        spec.Mark,

@@ -73,6 +73,7 @@ func (k kept) runKeeper(ctx context.Context) error {
 	r.Exit, err = Run(ctx, Spec{
 		Args:        s.Args,
 		Env:         s.Env,
+		Input:       s.Input,
 		Dir:         s.Dir,
 		User:        s.User,
 		Mark:        s.Mark,

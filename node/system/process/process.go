@@ -97,6 +97,13 @@ func Run(ctx context.Context, spec Spec) (Exit, error) {
 	if spec.Kept != "" {
 		return runKept(ctx, spec)
 	}
+
+	stopInput, err := spec.feedInput()
+	if err != nil {
+		return Exit{}, fmt.Errorf("start: %w", err)
+	}
+	defer stopInput()
+
 	p, err := Start(ctx, spec)
 	if err != nil {
 		return Exit{}, err

@@ -36,6 +36,9 @@ type Spec struct {
 	// with a keeper.
 	Stdin *os.File
 
+	// Input replaces Stdin for Run, unless it is nil. It also reaches a child with a keeper.
+	Input []byte
+
 	// Files become the child's descriptors 4, 5 and so on. Start closes them. They
 	// are not passed on Windows or to a child with a keeper.
 	Files []*os.File

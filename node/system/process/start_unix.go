@@ -123,10 +123,13 @@ func (p *Process) spawn() (*gate, error) {
 		}
 	}
 	if credential != nil {
-		// Linux checks the pipe's owner when /dev/stdout or /dev/stderr is opened. If this
+		// Linux checks the pipe's owner when /dev/stdin, /dev/stdout or /dev/stderr is opened. If this
 		// fails, the inherited descriptors still work.
 		_ = stdout.Chown(int(credential.Uid), -1)
 		_ = stderr.Chown(int(credential.Uid), -1)
+		if p.spec.Input != nil {
+			_ = p.spec.Stdin.Chown(int(credential.Uid), -1)
+		}
 	}
 
 	// Keep the child from inheriting this process's descriptors and ignored signals.
