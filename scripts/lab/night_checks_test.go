@@ -82,11 +82,11 @@ func TestNightHealthAndHang(t *testing.T) {
 
 	n.desk.WriteFile("/root/health", "echo health $FLEET_PATCH_PHASE >>/root/log; ! test -e /root/sick || { echo replica lags >&2; exit 1; }\n")
 	h.WriteFile("/root/sick", "")
-	n.typed(2, "fleet patch install host2 --health /root/health --yes").Has("the health check failed before the installation: .*replica lags")
+	n.typed(2, "fleet patch install host2 --health /root/health --yes").Has("the health check failed before the installation").Has("replica lags")
 	n.window(hooks + " --exclude host2 --health /root/health")
 	n.typed(0, "fleet window run night --detach")
 	n.until(n.desk, "fleet patch report", "host3 +Waiting +waiting for host2: the health check failed")
-	n.typed(2, "fleet patch scan host2").Has("still fails: .*replica lags")
+	n.typed(2, "fleet patch scan host2").Has("still fails").Has("replica lags")
 	n.typed(0, "fleet run host2 -- rm /root/sick; fleet patch scan host2; fleet window attach night")
 	n.db[1].Sh("cat /root/log").Has("^health before\ndrain\nundrain Success\nhealth after\n$")
 }

@@ -187,7 +187,7 @@ func (g *Gate) withDrainState(ctx context.Context, v state.View, id fleet.NodeID
 	a.changing = hasTurn && reported.Changing // a host also reports that while it only asks for its turn
 	for _, failure := range reported.Failures {
 		a.Drained = a.Drained || failure.Drained
-		a.Trouble = fmt.Sprintf("association %s: %.300s", failure.Association, failure.Reason)
+		a.Trouble = fmt.Sprintf("association %s has failed on it", failure.Association) // the reason can quote output
 	}
 	return a
 }

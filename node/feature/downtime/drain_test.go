@@ -61,7 +61,7 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 	}{
 		"back in service":     {},
 		"changing":            {b: rpc.DrainStateResponse{Changing: true}, wait: "b: an association is changing it"},
-		"failed":              {b: failed("app"), wait: "b: still drained: association app: dead", broken: true, warns: true},
+		"failed":              {b: failed("app"), wait: "b: still drained: association app has failed on it", broken: true, warns: true},
 		"association removed": {b: failed("gone")},
 		"down":                {down: true, wait: "b: it has not returned from a change by an association", broken: true},
 	} {
@@ -93,7 +93,7 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 func TestDrainOutlastsARestore(t *testing.T) {
 	l := newDrainLeader()
 	l.b.Failures = []rpc.DrainFailure{{Association: "app", Reason: "dead", Drained: true}}
-	wantDrainResponse(t, New(l), "a", rpc.DrainBeginResponse{Wait: "b: still drained: association app: dead", Broken: true})
+	wantDrainResponse(t, New(l), "a", rpc.DrainBeginResponse{Wait: "b: still drained: association app has failed on it", Broken: true})
 }
 
 func TestDrainWaitsForPatching(t *testing.T) {

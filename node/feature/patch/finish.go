@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/hookscript"
 )
 
 // finishInstall returns the host to service, even if the run was canceled. cause is why the
@@ -77,7 +78,8 @@ func (w *worker) storeRunResult(open *Run, cause error) {
 func (w *worker) runAfterScript(ctx context.Context, open *Run) {
 	w.afterErr = w.checkAfterScriptRetry(open)
 	if w.afterErr == nil {
-		w.afterErr = w.scriptRunner().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
+		err := w.scriptRunner().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
+		w.afterErr = w.withoutOutput(hookscript.After, err)
 	}
 	if w.afterErr != nil {
 		// The run stays open, so that the script is tried again.

@@ -3,6 +3,7 @@ package patch
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -12,6 +13,26 @@ import (
 )
 
 // The checks that a cancelled installation skipped stay due.
+// Every reader sees the saved state and the reason, so only the command's own report quotes a script.
+func TestScriptOutputIsNotSaved(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "db 1")
+	h.security("db 2")
+
+	r, _ := work(t.Context(), h.Tools, h.agent, Order{
+		Operation: patchspec.Install, Command: "c", Dir: h.Path("/state"),
+		Before: []string{"echo hunter$((1+1)) >&2; false"}, After: []string{"echo hunter$((1+2)) >&2; false"},
+	})
+
+	wantPart(t, r.Problem(), "the --before script failed")
+	wantPart(t, strings.Join(r.Notes, "\n"), "the --before script printed: hunter2\nthe --after script printed: hunter3")
+	saved, err := os.ReadFile(statePath(h.Path("/state")))
+	testcheck.NoError(t, err)
+	if public := r.Problem() + string(saved); strings.Contains(public, "hunter2") || strings.Contains(public, "hunter3") {
+		t.Errorf("the output of a script is in %s", public)
+	}
+}
+
 func TestChecksOutlastCancellation(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()

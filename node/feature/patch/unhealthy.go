@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fleet/node/spec/patchspec"
@@ -52,8 +51,7 @@ func (w *worker) drainAgain(ctx context.Context, run *Run) error {
 		return fmt.Errorf("the host is still in service, because its state cannot be saved: %w", err)
 	}
 
-	script := strings.Join(run.Order.Before, "\n")
-	if err := w.scriptRunner().Run(ctx, hookscript.Before, script, hookscript.ResultFailed); err != nil {
+	if err := w.runScript(ctx, hookscript.Before, run.Order.Before, hookscript.ResultFailed); err != nil {
 		return fmt.Errorf("the host may still be in service, because the --before script failed: %w", err)
 	}
 	return nil
@@ -77,8 +75,7 @@ func (w *worker) retryUnhealthyRun(ctx context.Context, run *Run) error {
 		return err
 	}
 
-	script := strings.Join(w.saved.Health, "\n")
-	if err := w.scriptRunner().AwaitHealth(ctx, script, hookscript.After, healthRetryTime); err != nil {
+	if err := w.awaitHealth(ctx, w.saved.Health, hookscript.After, healthRetryTime); err != nil {
 		ctx, cancel := w.cleanupContext(ctx)
 		defer cancel()
 		return errors.Join(fmt.Errorf("the health check still fails: %w", err), w.drainAgain(ctx, run))

@@ -56,6 +56,8 @@ type worker struct {
 	afterErr  error // result of the last run of the after script
 	repairErr error // result of the last call of repairDatabase
 
+	scriptMessages []string // see withoutOutput
+
 	name     string // the baseline's name
 	baseline *definition.Baseline
 	found    *patchscan.Found    // result of the last scan
@@ -105,6 +107,9 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 	restart, err = w.run(ctx)
 	if !restart {
 		w.finishReport(ctx, err)
+	}
+	for _, message := range w.scriptMessages { // only now, so that they are not saved
+		w.note("%s", message)
 	}
 	return r, restart
 }
