@@ -235,7 +235,7 @@ func BenchmarkMaskedOutput(b *testing.B) {
 	path := filepath.Join(b.TempDir(), "log")
 	testcheck.NoError(b, os.WriteFile(path, log, 0o600))
 
-	for _, c := range []struct{ secrets, length int }{{1, 4}, {1, 8}, {1, 12}, {1, 16}, {500, 16}, {500, 40}} {
+	for _, c := range []struct{ secrets, length int }{{1, 6}, {1, 8}, {1, 12}, {1, 16}, {500, 16}, {500, 40}} {
 		b.Run(fmt.Sprintf("%d secrets of %d bytes", c.secrets, c.length), func(b *testing.B) {
 			secrets := make([][]byte, c.secrets)
 			for i := range secrets {

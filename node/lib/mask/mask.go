@@ -17,7 +17,7 @@ import (
 const Replacement = "***"
 
 const (
-	minSecret = 4 // bytes; a shorter secret could be guessed from the ordinary text that gets masked
+	minSecret = 6 // bytes; shorter values, such as ports, occur in ordinary text, which would also reveal them
 	minLine   = 8 // shortest line of a multi-line secret that is masked by itself
 )
 
@@ -35,7 +35,7 @@ type Set struct {
 
 type subscriber struct{ notify func(added [][]byte) }
 
-// Add adds secrets, without their surrounding white space. It ignores those under four bytes. When it
+// Add adds secrets, without their surrounding white space. It ignores those under six bytes. When it
 // returns, all writers and subscribers have them.
 func (s *Set) Add(secrets ...[]byte) {
 	s.adding.Lock()

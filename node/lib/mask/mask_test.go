@@ -34,13 +34,13 @@ func inPieces(t *testing.T, s *Set, text string, size int) (got string, masked b
 }
 
 func TestSecretsAreMaskedAcrossWrites(t *testing.T) {
-	s := setOf("hunter2\n", "er2345", "hunt", "no", "line 1\nline 2", "MIIEvQIBADAN\r\n  BgkqhkiG9w0B\n")
+	s := setOf("hunter2\n", "er2345", "hunted", "no", "short", "line 1\nline 2", "MIIEvQIBADAN\r\n  BgkqhkiG9w0B\n")
 	for text, want := range map[string]string{
 		"":                                   "",
-		"no secret, hun":                     "no secret, hun",
+		"no short secret, hun":               "no short secret, hun",
 		"> MIIEvQIBADAN BgkqhkiG9w0B line 1": "> *** *** line 1",
 		"password=hunter2":                   "password=***",
-		"hunter2345 hunter2hunt!":            "*** ******!",
+		"hunter2345 hunter2hunted!":          "*** ******!",
 		"key:\nline 1\nline 2\n.":            "key:\n***\n.",
 	} {
 		for size := 1; size <= len(text)+1; size++ {
@@ -95,15 +95,15 @@ func TestOnlyThePrefixOfASecretIsHeldBack(t *testing.T) {
 
 func TestAddReachesWritersAndSubscribers(t *testing.T) {
 	var out strings.Builder
-	s := setOf("first")
+	s := setOf("initial")
 	w := s.NewWriter(&out)
-	fmt.Fprint(w, "first second ")
+	fmt.Fprint(w, "initial second ")
 	seen, stop := s.Subscribe(func(added [][]byte) { fmt.Fprintf(&out, "%s ", added) })
 
-	s.Add([]byte("first"), []byte("second"))
+	s.Add([]byte("initial"), []byte("second"))
 	stop()
-	s.Add([]byte("third"))
-	fmt.Fprint(w, "second third")
+	s.Add([]byte("latest"))
+	fmt.Fprint(w, "second latest")
 
 	if want := "*** second [second] *** ***"; out.String() != want || len(seen) != 1 {
 		t.Errorf("got %q after the secrets %q, want %q after one", out.String(), seen, want)
@@ -167,7 +167,7 @@ func TestAgreesWithNaiveSearch(t *testing.T) {
 }
 
 func FuzzWriter(f *testing.F) {
-	f.Add("xabcdefy", "abcd", "cdef", uint8(2))
+	f.Add("xabcdefghy", "abcdef", "cdefgh", uint8(2))
 	f.Add("[default]\nkey = 12345678", "[default]\nkey = 12345678\n", "aaaaaaaaa", uint8(0))
 	f.Fuzz(func(t *testing.T, text, first, second string, size uint8) {
 		s := setOf(first, second)
@@ -185,7 +185,7 @@ func BenchmarkWriter(b *testing.B) {
 		fmt.Fprintf(&log, "level=info msg=\"request served\" id=%016x status=200 bytes=%d\n", random.Uint64(), random.IntN(1e6))
 	}
 
-	for _, c := range []struct{ secrets, length int }{{1, 4}, {1, 8}, {1, 16}, {500, 8}, {500, 16}, {500, 40}} {
+	for _, c := range []struct{ secrets, length int }{{1, 6}, {1, 8}, {1, 16}, {500, 8}, {500, 16}, {500, 40}} {
 		b.Run(fmt.Sprintf("%d secrets of %d bytes", c.secrets, c.length), func(b *testing.B) {
 			s := new(Set)
 			for range c.secrets {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	gramSize   = minSecret
+	gramSize   = 4
 	maxStride  = 29 // a longer one would enlarge the index, and save little
 	filterBits = 20 // of a gram's hash
 )

@@ -10,7 +10,7 @@ const seam = 32
 
 // A Writer replaces the secrets in a stream. A secret can span several writes, so the Writer holds back
 // the end of the stream for as long as that is the beginning of one. Secrets that overlap get one
-// replacement: with "abcd" and "cdef", "xabcdefy" becomes "x***y". It is safe for concurrent use.
+// replacement: with "abcdef" and "cdefgh", "xabcdefghy" becomes "x***y". It is safe for concurrent use.
 type Writer struct {
 	secrets *Set
 	to      io.Writer
