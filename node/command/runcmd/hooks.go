@@ -18,12 +18,16 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 	"fleet/node/spec/policy"
 	"fleet/node/system/process"
 )
 
 // Hooks surround the steps of an association.
 type Hooks interface {
+	// Mask is called first, with the secrets that the hooks must keep out of their output and errors.
+	Mask(secrets *mask.Set)
+
 	// Required reports whether the run must count as a change even if its dry run finds none.
 	Required() bool
 
@@ -63,6 +67,8 @@ func (r *Runner) runBetweenHooks(ctx, running context.Context, e *journal.Entry,
 	if policy.Account(j.ticket.RunAs) != "root" {
 		return runResult{whole: failed("--before, --after and --health require an association that runs as root")}
 	}
+
+	hooks.Mask(&j.masking.secrets)
 
 	var result runResult
 	if resumed := past != nil; resumed {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 	"fleet/node/trust/ticket"
 )
 
@@ -17,6 +18,8 @@ type notedHooks struct {
 	required            bool
 	calls               string
 }
+
+func (*notedHooks) Mask(*mask.Set) {}
 
 func (n *notedHooks) Required() bool { return n.required }
 

@@ -29,6 +29,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/lib/mask"
 	"fleet/node/spec/association"
 	"fleet/node/system/hookscript"
 	"fleet/node/system/pkgtool"
@@ -47,8 +48,8 @@ type hookRunner interface {
 	AwaitHealth(ctx context.Context, script, phase string, timeout time.Duration) error
 }
 
-func (f files) hookRunner(output io.Writer) hookRunner {
-	return hookscript.Runner{Tools: &pkgtool.Tools{Log: output, Windows: pkgtool.ThisWindows()}, Dir: f.dir}
+func (f files) hookRunner(output io.Writer, secrets *mask.Set) hookRunner {
+	return hookscript.Runner{Tools: &pkgtool.Tools{Log: output, Windows: pkgtool.ThisWindows()}, Dir: f.dir, Secrets: secrets}
 }
 
 // hookedRun implements runcmd.Hooks for one run.
@@ -57,6 +58,7 @@ type hookedRun struct {
 	name       string
 	run        run
 	hooks      association.Hooks
+	output     io.Writer
 	scripts    hookRunner
 }
 
@@ -67,8 +69,12 @@ func (rec *Reconciler) hooksFor(name string, r run, parameters map[string][]stri
 		return nil
 	}
 	rec.assumeDrain(name, hooks) // if the host has lost its record, it may still be out of service
-	return &hookedRun{reconciler: rec, name: name, run: r, hooks: hooks, scripts: rec.hookRunner(writerFunc(out.keep))}
+	output := writerFunc(out.keep)
+	return &hookedRun{reconciler: rec, name: name, run: r, hooks: hooks, output: output, scripts: rec.hookRunner(output, nil)}
 }
+
+// Mask keeps secrets out of the scripts' output and errors.
+func (h *hookedRun) Mask(secrets *mask.Set) { h.scripts = h.reconciler.hookRunner(h.output, secrets) }
 
 // Before takes the host out of service.
 func (h *hookedRun) Before(ctx context.Context) error {

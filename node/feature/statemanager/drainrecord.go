@@ -155,8 +155,9 @@ func (rec *Reconciler) finishInterrupted(ctx context.Context, name string, d dra
 	failed := drain{Failure: "the change was interrupted"}
 	if d.DrainedAgain {
 		failed = drainedAgain(failed.Failure) // only a run that checks its health may return the host to service
-	} else if err := rec.hookRunner(io.Discard).RunAfter(ctx, d.After, failed.Failure); err != nil {
-		rec.log.Warn("the --after script of an interrupted change failed", "association", name, "err", err)
+	} else if err := rec.hookRunner(io.Discard, nil).RunAfter(ctx, d.After, failed.Failure); err != nil {
+		// The error quotes the script, and the secrets of its run are no longer known. The next run repeats it.
+		rec.log.Warn("the --after script of an interrupted change failed", "association", name)
 		failed.Drained = true
 	}
 	if ctx.Err() != nil {

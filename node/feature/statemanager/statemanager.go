@@ -23,6 +23,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/mask"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
 	"fleet/node/spec/inventoryspec"
@@ -68,7 +69,7 @@ type Reconciler struct {
 	log       *slog.Logger
 	boot      string // the operating system's ID of the current boot
 
-	hookRunner func(output io.Writer) hookRunner
+	hookRunner func(output io.Writer, secrets *mask.Set) hookRunner
 
 	// crashedServices is service.Client.CrashedAfter. It is nil without WatchServices.
 	crashedServices func(ctx context.Context, began, ended time.Duration) ([]string, error)

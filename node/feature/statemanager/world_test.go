@@ -19,6 +19,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/mask"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -132,7 +133,7 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 
 func (w *world) start() {
 	w.Reconciler = New(w, w)
-	w.hookRunner = func(io.Writer) hookRunner { return fakeScripts{w} }
+	w.hookRunner = func(io.Writer, *mask.Set) hookRunner { return fakeScripts{w} }
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
 	go func() { ended <- w.Run(ctx) }()

@@ -3,7 +3,9 @@
 package hookscript
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet/node/lib/mask"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/bashism"
 	"fleet/node/system/bash"
@@ -40,6 +43,9 @@ const ResultFailed = "FLEET_PATCH_RESULT=Failed"
 type Runner struct {
 	Tools *pkgtool.Tools
 	Dir   string // a private directory for the script's file
+
+	// Secrets, if set, are masked in the script's output, and in errors that quote it.
+	Secrets *mask.Set
 }
 
 // Run runs a script with additional environment variables. An empty script succeeds.
@@ -50,9 +56,23 @@ func (r Runner) Run(ctx context.Context, name, script string, env ...string) err
 	ctx, cancel := context.WithTimeoutCause(ctx, Timeout, fmt.Errorf("timed out after %s", Timeout))
 	defer cancel()
 
-	text := bashism.Typed(script) + "\n" // without the mark for bash, so that line numbers are right
-	shell := *r.Tools                    // a copy, so that env does not reach other programs
+	shell := *r.Tools // a copy, so that env does not reach other programs
 	shell.Env = slices.Concat(shell.Env, env)
+	if r.Secrets == nil {
+		return r.runWith(ctx, &shell, name, script)
+	}
+
+	log := r.Secrets.NewWriter(shell.Log)
+	shell.Log = log
+	err := r.runWith(ctx, &shell, name, script)
+	if exit, failed := errors.AsType[*pkgtool.ExitError](err); failed {
+		exit.Message = r.Secrets.Text(exit.Message)
+	}
+	return cmp.Or(err, log.Flush())
+}
+
+func (r Runner) runWith(ctx context.Context, shell *pkgtool.Tools, name, script string) error {
+	text := bashism.Typed(script) + "\n" // without the mark for bash, so that line numbers are right
 	if shell.Windows != nil {
 		return shell.RunPowerShell(ctx, filepath.Join(r.Dir, name+".ps1"), text)
 	}
