@@ -10,12 +10,12 @@ import (
 // withholdCredentials leaves out the parameters that seem to contain a credential, and their copies,
 // unless the user has given them a type. AWS exports every parameter with a type, so String there does not count.
 func (im *Import) withholdCredentials(existing map[string]*Item) {
-	seen := map[any]bool{}
+	var found []*imported
+	next := "import again with --secrets"
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
 		n := im.items[key]
-		kind := CredentialKind(n.Name, n.Content)
 		isPlain := n.Type == Parameter && n.hasContent && !n.secret && !encryptedValue().Match(n.Content)
-		if kind == "" || !isPlain || n.Attributes[AttributeType] != "" {
+		if !isPlain || n.Attributes[AttributeType] != "" || CredentialKind(n.Name, n.Content) == "" {
 			continue
 		}
 
@@ -25,12 +25,18 @@ func (im *Import) withholdCredentials(existing map[string]*Item) {
 			n.hasType = true
 			continue
 		}
+		found = append(found, n)
+		next += " --as-secret " + n.Name
+	}
 
-		next := "import again with --secrets --as-secret " + n.Name + "; if it is not a secret, add --type String instead"
+	// One remedy covers them all, because each import reads the whole input again.
+	next += "; omit those that are not secrets, and add --type String to write them to the folder"
+	seen := map[any]bool{}
+	for _, n := range found {
 		for _, item := range im.copiesOf(n.Name, seen) {
 			item.withheld = !item.secret
 			if item == n {
-				im.skip(next, "%s: %s seems to contain %s", n.source, n.Name, kind)
+				im.skip(next, "%s: %s seems to contain %s", n.source, n.Name, CredentialKind(n.Name, n.Content))
 			} else if item.withheld {
 				im.skip(next, "%s: %s contains %s", item.source, item.Name, n.Name)
 			}

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
@@ -251,6 +252,21 @@ func TestImportLeavesOutDocumentsWithKeys(t *testing.T) {
 	wantNotes(t, im.Left, "install seems to contain a private key")
 	if kept := (&Import{AsString: true}).WithoutCredentials(items()); len(kept) != 2 {
 		t.Errorf("with the type String, kept %v, want both", kept)
+	}
+}
+
+func TestCredentialsIn(t *testing.T) {
+	for file, want := range map[string]string{
+		"deploy:Xq7rt2Lm\n":                     "deploy:Xq7rt2Lm",
+		"PORT=80\nexport API_TOKEN='abcdef'\n":  "abcdef",
+		"{\n  \"password\": \"a b c d\",\n}\n":  "a b c d",
+		"web01.example.com\n":                   "",
+		"hello world 2\n":                       "",
+		"require_password: true\nname: shop1\n": "",
+	} {
+		if got := string(bytes.Join(CredentialsIn([]byte(file)), []byte("|"))); got != want {
+			t.Errorf("%q: got %q, want %q", file, got, want)
+		}
 	}
 }
 

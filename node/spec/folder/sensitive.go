@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"unicode"
 )
 
 // This file recognizes credentials and ciphertext by their shape. A folder is plain text that users
@@ -74,13 +75,27 @@ func HasPrivateKey(text string) bool {
 var (
 	privateKeyBlock = lazyRegexp(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY[A-Z ]*-----\s.*?-----END [A-Z0-9 ]+-----`)
 
+	nameOrPath = lazyRegexp(`^[a-z0-9_:-]*[./][a-z0-9_:./-]*$`)
+
 	// assignment matches a line such as `export TOKEN="x"` or `token: x`, and captures the name and the value.
 	assignment = lazyRegexp(`^(?:export )?["']?([\w.-]+)["']?\s*(?:=|: )\s*["']?(.*?)["']?,?$`)
 )
 
+// isBarePassword reports whether a text is one word that could be a password, as in "deploy:Xq7rt2Lm". Host
+// names, paths and versions are not.
+func isBarePassword(text []byte) bool {
+	const minLength = 8
+	isWord := len(text) >= minLength && !bytes.ContainsFunc(text, unicode.IsSpace)
+	return isWord && bytes.ContainsFunc(text, unicode.IsLetter) && bytes.ContainsFunc(text, unicode.IsDigit) && !nameOrPath().Match(text)
+}
+
 // CredentialsIn returns the parts of a file that seem to be credentials: private keys, the values of
-// settings, and other lines that contain one.
+// settings, other lines that contain one, or the only word.
 func CredentialsIn(file []byte) [][]byte {
+	if word := bytes.TrimSpace(file); isBarePassword(word) {
+		return [][]byte{word}
+	}
+
 	found := privateKeyBlock().FindAll(file, -1)
 	for line := range bytes.Lines(privateKeyBlock().ReplaceAll(file, []byte("\n"))) {
 		name, value := "", bytes.TrimSpace(line)
