@@ -54,6 +54,7 @@ var extensions = map[string]bool{
 	"Command.Destinations":                  true,
 	"Command.Operator":                      true,
 	"CommandInvocation.ReasonCodes":         true,
+	"CommandInvocation.OutputHidden":        true,
 	"Command.ExecutionId":                   true,
 	"Command.CancelledBy":                   true,
 	"Command.Person":                        true,

@@ -40,7 +40,8 @@ Specify the permissions in one of three ways. You can grant only those you have.
            and admin; see "fleet role --help" for your own.
   --may    Operations, without limits. The operator can also read everything except
            secrets (GetSecrets), recordings (ReplaySession) and backups (CreateBackup),
-           including all commands with their arguments and output. Read grants only that.
+           including all commands with their arguments. Read grants only that. Output
+           needs SendCommand or ReplaySession.
   --admin  All permissions.
 
 --service adds a service account. It has no key and cannot log in. Make it the owner of

@@ -51,8 +51,8 @@ result when its host finishes, and --live streams output. Both prefix lines with
 parameters. NAME:VERSION overrides the default version.
 
 The script gets a minimal environment (PATH, HOME, LANG and variables that identify
-the command and host) plus --env values, passed unchanged. These are stored with the
-command, where other operators can read them: do not use them for secrets.
+the command and host) plus --env values, passed unchanged. Other operators can read the
+script and its arguments. Pass secrets with --env NAME or --stdin, which are encrypted.
 
 --concurrency limits how many hosts run at a time, and stops at the first failure unless
 you pass --max-errors. Running hosts then finish, and the rest end as Terminated. A host

@@ -42,6 +42,7 @@ func DocumentCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(documents.Type), "--document")
 	env.Offer(parameterAssignments, "--param")
 	env.Offer(parameterNames, "--each")
+	env.Offer(cmdenv.OneOf(definition.TypeString), "import --type")
 
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",

@@ -24,11 +24,8 @@ func ReportMasking(env *cmdenv.Env, hosts []string) {
 	}
 }
 
-// CopiesOutput reports whether stdout is a pipe or file that a program may take for the hosts' output.
-func CopiesOutput(env *cmdenv.Env) bool {
-	to := DestinationOf(env)
-	return (to == toPipe || to == toFile) && !discardsOutput(env)
-}
+// CopiesOutput reports whether stdout is a pipe or file, which a program may take for the hosts' output.
+func CopiesOutput(env *cmdenv.Env) bool { return !env.OutTTY && !discardsOutput(env) }
 
 // reportMasking reports the masked results that were printed. If stdout has become an inexact copy, the
 // caller must not exit with 0.

@@ -58,6 +58,7 @@ process keeps the output open, exec returns after 10 seconds of silence or a min
 in total, and reports the cut on stderr. If signal N kills the program, the exit code
 is 128+N.
 
+The command line is recorded in the audit trail, so pass secrets on stdin.
 For many hosts, or for work that must survive a disconnect, use "fleet run".
 
 Examples:

@@ -296,7 +296,7 @@ func TestEndOfCommandHidesPasswords(t *testing.T) {
 	})
 	all, err := parseAll(store.View, sampleLines()[2])
 	testcheck.NoError(t, err)
-	if got := jsonText(all[0].Detail["parameters"]); got != `{"dbPassword":["(hidden)"],"user":["app"]}` {
+	if got := jsonText(all[0].Detail["parameters"]); got != `{"FleetRedacted":["dbPassword"],"dbPassword":["(hidden)"],"user":["app"]}` {
 		t.Errorf("got %s", got)
 	}
 }

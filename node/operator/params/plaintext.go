@@ -29,7 +29,7 @@ func SettleType(change *client.Change, newest *fleet.DefinitionView) error {
 	case newest.SHA256 != fleet.Sum(change.Content).String():
 		return fleet.Errorf(fleet.Invalid, "%s seems to contain %s, and every viewer could read it", change.Name, kind).
 			Because(fleet.LooksLikeSecret).
-			WithHint("encrypt it with: fleet param put %s --secret; if it is not a secret, add --type String", change.Name)
+			WithHint("encrypt it with: fleet param put %s --secret, which prompts or takes --file FILE; if it is not a secret, add --type String", change.Name)
 	}
 	return nil
 }

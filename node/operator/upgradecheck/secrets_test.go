@@ -30,7 +30,7 @@ func TestStoredPlaintextSecrets(t *testing.T) {
 		_, err := windows.Put(ctx, admin, "nightly", &fleet.Window{Duration: "1h", Targets: hosts, Tasks: []fleet.WindowTask{task}}, "", time.Now())
 		testcheck.NoError(t, err)
 		const paused = true
-		_, err = associations.Put(ctx, admin, "sync", &fleet.Association{Script: "true", Parameters: variables, Targets: hosts}, "", paused)
+		_, err = associations.Put(ctx, admin, "sync", &fleet.Association{Script: "true", Parameters: variables, Targets: hosts, Schedule: "once"}, "", paused)
 		testcheck.NoError(t, err)
 
 		r := Run(ctx, admin, entry.MaxLevel)
