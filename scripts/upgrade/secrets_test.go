@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/base64"
+	"errors"
 	"io"
 	"io/fs"
 	"os"
@@ -49,13 +50,13 @@ var secretRoutes = []secretRoute{
 	}},
 	{name: "grant", send: func(w *world, version, secret string) {
 		w.sendInput(version, secret, "param", "put", "/shop/"+version, "--secret")
-		script := w.binaries[version] + " param exec /shop --socket " + w.hosts[3].socket() + " -- env | tee " + w.path("received")
+		script := "FLEET_SOCKET=" + w.hosts[3].socket() + " " + w.binaries[version] + " param exec /shop -- env | tee " + w.path("received")
 		w.sendInput(version, "", "run", "h4", "--", script)
 		w.wantReceived(secret)
 	}},
 	{name: "diff", unknown: true, send: func(w *world, version, secret string) {
-		path := w.write("ldap.conf", "bindpw "+secret+"\n")
-		check(w.t, os.Chmod(path, 0o644))
+		path := w.write("ldap.conf", "bind_with "+secret+"\n")
+		check(w.t, errors.Join(os.Chmod(path, 0o644), os.Chmod(w.dir, 0o755))) // diffs hide private files
 		out := w.sendInput(version, "", "run", "h4", "--document", "Fleet-File", "Path="+path, "Content=x", "Check=True")
 		if !strings.Contains(out, secret) {
 			w.t.Errorf("%s: the sender does not see the diff:\n%s", version, out)

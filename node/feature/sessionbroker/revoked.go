@@ -79,7 +79,7 @@ func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings cha
 		terms := p.checkAccess(ctx, id, end)
 		wait = revocationPoll
 
-		text := ""
+		var text string
 		if terms == nil {
 			if time.Since(confirmed) < sessionwire.MaxUnconfirmed-cutOffNotice {
 				continue
