@@ -71,7 +71,16 @@ var upgradeSteps = map[string][]string{
 		"deployer.key\nexits 4 fleet run --all", "deployer.key\nexits 4 fleet run --all --user root",
 		"255 fleet exec node02", "255 fleet exec root@node02",
 	},
-	"run":                      {"--detach -- true; done", "--detach -- true </dev/null; done"},
+	"run": {
+		"--detach -- true; done", "--detach -- true </dev/null; done",
+		"--env FROM_HERE", "--env FROM_HERE=$FROM_HERE",
+	},
+	"bundle-other-fleet": {
+		"--request own.req", "--request own.req --allow file:$APTROOT/mirror",
+		"--request annex.req", "--request annex.req --allow file:$APTROOT/mirror",
+	},
+	"import-account":           {"--account no-secret.json", "--type String --account no-secret.json"},
+	"import-secrets":           {"/fimp/env --to env\n", "/fimp/env --to env --type String\n"},
 	"session-recording-labels": {"srlquiet!=yes", "srlquiet?!=yes"},
 }
 
