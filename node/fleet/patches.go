@@ -3,7 +3,7 @@ package fleet
 // Labels that group redundant hosts.
 const (
 	ClusterLabel = "cluster"          // hosts with the same value are patched one at a time
-	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included
+	MaxDownLabel = "cluster-max-down" // the most members that may be down for any reason, the patched one included; 1 by default
 )
 
 // PatchRunPart is the place of an installation command in a patch run that a client drives. The

@@ -40,20 +40,17 @@ func TestNightMemberOff(t *testing.T) {
 	n.db[2].PowerOff()
 	n.until(n.desk, "fleet node ls host4", "ConnectionLost")
 	n.publish("library", "1.1")
-	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down=1")
 	n.typed(0, "fleet window put short --duration 1m --label cluster=db --patch"+hooks)
 	short := n.typed(2, "fleet window run short")
 	wantVersion(n.db[0], "lab-library", "1.0")
 	short.Has("TimedOut").Has("host2: waiting for host4: it is down, and cluster-max-down is 1")
 
-	// Without the cluster-max-down label, an offline cluster member causes only a warning. This
-	// update does not stop any service.
+	// A higher limit lets a member go ahead. This update does not stop any service.
 	n.publish("script", "lab-secure", "1.1", "true")
-	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down-")
+	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down=2")
 	n.typed(0, "fleet patch install host2 --only lab-secure --watch 1s --yes").Has("warning: host4 of cluster db is offline")
-	n.typed(0, "fleet patch report").Has("warning: patched while host4 of its cluster was down")
 
-	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down=1")
+	n.typed(0, "fleet node label 'host[2-4]' cluster-max-down-")
 	n.window(hooks)
 	n.typed(0, "fleet window run night --detach")
 	n.until(n.desk, "fleet patch report", "host2 +Waiting +waiting for host4")
@@ -197,7 +194,7 @@ func TestNightCancelled(t *testing.T) {
 	n.until(n.desk, "fleet patch report --window rest", "host3 +Waiting +waiting for host2: services that ran before")
 
 	// The undo does not wait for a member whose agent is down.
-	n.typed(0, "fleet window stop $(fleet patch report --window rest -o name) && fleet node label host4 cluster-max-down=1")
+	n.typed(0, "fleet window stop $(fleet patch report --window rest -o name)")
 	n.db[2].Run("systemctl", "stop", "fleet").OK()
 	n.typed(0, "fleet patch undo $(cat run) host2 --watch 2s --yes")
 	wantVersion(h, "lab-db", "1.0")

@@ -35,8 +35,7 @@ func (g *Gate) handlePatchBegin(ctx context.Context, peer identity.Peer, req *rp
 	}
 
 	// Check the cluster again, because the host has spent time on downloads since its turn.
-	verdict := g.survey(v, c).judge(ctx, t.node)
-	resp := &rpc.PatchBeginResponse{Wait: verdict.wait}
+	resp := &rpc.PatchBeginResponse{Wait: g.survey(v, c).judge(ctx, t.node).wait}
 	if resp.Wait == "" {
 		resp = g.decideCanary(v, t, req)
 	}
@@ -45,23 +44,17 @@ func (g *Gate) handlePatchBegin(ctx context.Context, peer identity.Peer, req *rp
 	if resp.Wait != "" || resp.Stop != "" {
 		return &rpc.PatchBeginResponse{Wait: withNames(v, resp.Wait), Stop: withNames(v, resp.Stop)}, nil
 	}
-	return resp, g.host.SetConditions(ctx, beginNotes(v, t, req.Drains, verdict.risk))
+	return resp, g.host.SetConditions(ctx, []entry.Note{beginNote(v, t, req.Drains)})
 }
 
-// beginNotes records that a host leaves service. A repeated request can add to that record but
+// beginNote records that a host leaves service. A repeated request can add to that record but
 // not take anything back, so a host cannot fill the log by changing its request.
-func beginNotes(v state.View, t target, drains bool, risk string) []entry.Note {
+func beginNote(v state.View, t target, drains bool) entry.Note {
 	status := state.PatchHost{Kind: state.PatchInstalling, Drained: drains}
 	if recorded := v.PatchHost(t.node); recorded.Kind == state.PatchInstalling && recorded.Drained {
 		status.Drained = true
 	}
-	notes := []entry.Note{conditionNote(state.PatchHostPrefix+string(t.node), status.Value())}
-
-	riskKey := state.InvocationKey(state.PatchRiskPrefix, t.command, t.node)
-	if risk != "" && v.ConditionValue(riskKey) == "" {
-		notes = append(notes, conditionNote(riskKey, risk))
-	}
-	return notes
+	return conditionNote(state.PatchHostPrefix+string(t.node), status.Value())
 }
 
 // handleScriptsWithdrawn tells a host whether it may repeat the scripts of an earlier command. Every voter

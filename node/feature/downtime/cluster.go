@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -20,8 +20,8 @@ import (
 // their state:
 //
 //   - If patching has harmed another member, the host waits, because it could be harmed too.
-//   - If a member is down for another reason, the host proceeds with a warning, unless the cluster
-//     has the label fleet.MaxDownLabel. Then it waits while that many members are down.
+//   - If a member is down for another reason, the host waits too, unless fleet.MaxDownLabel allows
+//     one more member to be down.
 
 const (
 	askTime            = 3 * time.Second
@@ -144,7 +144,6 @@ func (s *survey) describeProblem(id fleet.NodeID) string {
 // A verdict states whether a host may be patched, given the state of its cluster.
 type verdict struct {
 	wait string // the member to wait for, and why
-	risk string // the warning to raise if the host proceeds
 
 	inProgress bool // that member is only using its turn
 }
@@ -183,16 +182,7 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 			down = append(down, n.ID)
 		}
 	}
-	if len(down) == 0 {
-		return verdict{}
-	}
-
-	limit, hasLimit := maxDown(members)
-	if !hasLimit {
-		risk := fmt.Sprintf("patched while %s of its cluster was down; the label %s=1 prevents that", down[0], fleet.MaxDownLabel)
-		return verdict{risk: risk}
-	}
-	if len(down) >= limit {
+	if limit := maxDown(members); len(down) >= limit {
 		return verdict{wait: fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)}
 	}
 	return verdict{}
@@ -207,15 +197,17 @@ func (s *survey) outOfService(id fleet.NodeID) bool {
 	return a.ServiceDown && len(engine.Parameter(s.c, "Undo")) > 0
 }
 
-// maxDown returns the lowest limit that any member has. Anything but a positive number counts as 1.
-func maxDown(members []*fleet.Node) (limit int, hasLimit bool) {
-	limit = math.MaxInt
+// maxDown returns the lowest limit that any member has, or 1. Anything but a positive number counts as 1.
+func maxDown(members []*fleet.Node) int {
+	var limits []int
 	for _, n := range members {
 		if text, ok := n.Labels[fleet.MaxDownLabel]; ok {
 			number, _ := strconv.Atoi(text) //nolint:errcheck // see above
-			limit = min(limit, max(1, number))
-			hasLimit = true
+			limits = append(limits, number)
 		}
 	}
-	return limit, hasLimit
+	if len(limits) == 0 {
+		return 1
+	}
+	return max(1, slices.Min(limits))
 }

@@ -94,14 +94,13 @@ func TestClusterGate(t *testing.T) {
 		maxDown   string
 		patching  bool // an earlier leader let b begin
 		wait      string
-		risk      bool
 	}{
 		"healthy":            {},
 		"failed":             {responses: responses{"b": dead}, wait: "b: still drained: dead"},
 		"both failed":        {responses: responses{"a": dead, "b": dead}},
 		"lost in its reboot": {responses: responses{"b": nil}, patching: true, maxDown: "2", wait: "b: it has not returned from its installation"},
 		"back":               {patching: true},
-		"off":                {responses: responses{"b": nil}, risk: true},
+		"off":                {responses: responses{"b": nil}, wait: "b: it is down, and cluster-max-down is 1"},
 		"off and binding":    {responses: responses{"b": nil}, maxDown: "1", wait: "b: it is down, and cluster-max-down is 1"},
 		"a mistyped limit":   {responses: responses{"b": nil}, maxDown: "one", wait: "b: it is down, and cluster-max-down is 1"},
 		"drained, one off":   {responses: responses{"a": dead, "b": nil}, maxDown: "1"},
@@ -125,8 +124,8 @@ func TestClusterGate(t *testing.T) {
 		l.rows(fleet.InProgress, fleet.Staged, fleet.Staged)
 		resp, err := g.handlePatchBegin(t.Context(), identity.Peer{Node: "a"}, req)
 		testcheck.NoError(t, err)
-		if risk := len(g.FleetWarnings()) > 0; held != (c.wait != "") || resp.Wait != c.wait || risk != c.risk {
-			t.Errorf("%s: held %v, answer %+v, warning %v", name, held, resp, risk)
+		if warnings := g.FleetWarnings(); held != (c.wait != "") || resp.Wait != c.wait || len(warnings) > 0 {
+			t.Errorf("%s: held %v, answer %+v, warnings %v", name, held, resp, warnings)
 		}
 	}
 }

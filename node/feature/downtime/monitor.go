@@ -26,7 +26,7 @@ import (
 //
 //   - PatchHostPrefix + HOST: the host is installing, has stalled, has failed, or is overdue.
 //   - PatchDelayPrefix + COMMAND/HOST: why the host has no result for the command yet.
-//   - PatchRiskPrefix + COMMAND/HOST: it was patched while a member of its cluster was down.
+//   - PatchRiskPrefix + COMMAND/HOST: release 0.6.0 patched it while a member of its cluster was down.
 //
 // The Gate decides when a host gets its turn to install. A target is one host of one command, and
 // the maps named waits describe what keeps each target from getting its turn.

@@ -16,12 +16,7 @@ const maxWarnings = 20
 // FleetWarnings reports the hosts that patching or an association has left out of service.
 func (g *Gate) FleetWarnings() []fleet.Warning {
 	v := g.host.Store().View
-	all := patchedHostWarnings(v)
-	all = append(all, failedDrainWarnings(v)...)
-	if risk, ok := firstRiskWarning(v); ok {
-		all = append(all, risk)
-	}
-	return all
+	return append(patchedHostWarnings(v), failedDrainWarnings(v)...)
 }
 
 // patchedHostWarnings names up to maxWarnings hosts for each kind of problem, and counts the rest.
@@ -56,17 +51,4 @@ func failedDrainWarnings(v state.View) (all []fleet.Warning) {
 		}
 	}
 	return all
-}
-
-// firstRiskWarning reports the first host that an open command patched while a member of the host's
-// cluster was down.
-func firstRiskWarning(v state.View) (fleet.Warning, bool) {
-	for _, c := range v.Conditions(state.PatchRiskPrefix) {
-		t := targetOf(c)
-		if command := v.Command(t.command); command != nil && command.Open() {
-			risk := withNames(v, string(t.node)+" was "+c.Value)
-			return warning.PatchClusterIncomplete.With(risk, string(t.command)), true
-		}
-	}
-	return fleet.Warning{}, false
 }

@@ -152,8 +152,7 @@ func (set *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnin
 				fleet.MaxDownLabel, limit, n.Name))
 		}
 		if n.PingStatus != fleet.PingOnline {
-			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; this delays patching of the other members only if the outage was caused by "+
-				"patching or the %s limit would be exceeded",
+			warnings = append(warnings, fmt.Sprintf("warning: %s of cluster %s is offline; the other members wait for it, unless %s allows more",
 				n.Name, cluster, fleet.MaxDownLabel))
 		}
 	}

@@ -87,17 +87,12 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 	rebootsVoter := false
 	voters := 0
 	affected := map[string]bool{} // clusters with a selected member
-	limited := map[string]bool{}  // clusters with fleet.MaxDownLabel
 	for _, n := range all {
 		if n.Role == fleet.RoleNameVoter {
 			voters++
 		}
-		cluster := n.Labels[fleet.ClusterLabel]
-		if _, ok := n.Labels[fleet.MaxDownLabel]; ok {
-			limited[cluster] = true
-		}
 		if _, ok := selected[n.InstanceId]; ok {
-			if cluster != "" {
+			if cluster := n.Labels[fleet.ClusterLabel]; cluster != "" {
 				affected[cluster] = true
 			}
 			rebootsVoter = rebootsVoter || n.Role == fleet.RoleNameVoter
@@ -121,13 +116,8 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 		if rebootsVoter && n.Role == fleet.RoleNameVoter {
 			warn(n, "offline; a voter reboots only while all other voters are online")
 		}
-		switch cluster := n.Labels[fleet.ClusterLabel]; {
-		case !affected[cluster]: // no member of its cluster reboots
-		case limited[cluster]:
-			warn(n, "offline; the rest of cluster "+cluster+" waits while "+fleet.MaxDownLabel+" is reached")
-		default:
-			warn(n, "offline; the rest of cluster "+cluster+" reboots anyway, unless a reboot or patch run holds it back; "+
-				"to make it wait, set the label "+fleet.MaxDownLabel+"=1")
+		if cluster := n.Labels[fleet.ClusterLabel]; affected[cluster] {
+			warn(n, "offline; the rest of cluster "+cluster+" waits for it, unless "+fleet.MaxDownLabel+" allows more")
 		}
 	}
 	return formatHostsByReason(hosts)

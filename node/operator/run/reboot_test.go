@@ -58,8 +58,8 @@ func TestRebootWarnings(t *testing.T) {
 
 	for host, want := range map[fleet.NodeID][]string{
 		"alone":  nil,
-		"db1":    {"db2: offline; the rest of cluster db reboots anyway, unless a reboot or patch run holds it back; to make it wait, set the label cluster-max-down=1"},
-		"web1":   {"web2: offline; the rest of cluster web waits while cluster-max-down is reached"},
+		"db1":    {"db2: offline; the rest of cluster db waits for it, unless cluster-max-down allows more"},
+		"web1":   {"web2: offline; the rest of cluster web waits for it, unless cluster-max-down allows more"},
 		"voter1": {"voter2: offline; a voter reboots only while all other voters are online"},
 	} {
 		if got := rebootWarnings(map[fleet.NodeID]string{host: ""}, all, now); !slices.Equal(got, want) {

@@ -35,7 +35,7 @@ type Report struct {
 
 // A Stop is work that the new release will deny.
 type Stop struct {
-	Type   string `json:"Type"` // "window", "association", "runbook", "role" or "parameter"
+	Type   string `json:"Type"` // such as "window" or "role"
 	Name   string `json:"Name"`
 	Reason string `json:"Reason"`
 	Remedy string `json:"Remedy"`
@@ -57,6 +57,7 @@ var rules = []rule{
 	{entry.Level9, checkPlainParameters},
 	{entry.Level9, checkWindowVariables},
 	{entry.Level9, checkAssociationVariables},
+	{entry.Level9, checkOfflineMembers},
 }
 
 // allWork is the subject of a gap that is not about one definition.

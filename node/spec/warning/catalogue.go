@@ -148,8 +148,6 @@ var (
 	ClusterHeldBack = define("ClusterHeldBack", Problem, "A failed change holds a cluster back",
 		"association {name} failed on {host}, which holds its cluster back",
 		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that has it as the canary, or repair it and run: fleet state run {name} --release {host}")
-	PatchClusterIncomplete = define("PatchClusterIncomplete", Problem, "A host was patched while its cluster lacked a member",
-		"{details}", "fleet patch report {command}")
 	PatchFailed = define("PatchFailed", Critical, "Patching left a host out of service",
 		"patching {host}: {cause}", "repair the host or use fleet patch undo, then run: fleet patch scan {host}")
 	PatchRebootOverdue = define("PatchRebootOverdue", Critical, "A host has not returned from patching",

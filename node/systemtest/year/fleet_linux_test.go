@@ -169,7 +169,7 @@ func (y *year) populate() {
 	for i, name := range yearHosts {
 		testcheck.NoError(y.T, y.label([]string{name, []string{"a", "b"}[i%2]}))
 		if slices.Contains(dbCluster, name) {
-			testcheck.NoError(y.T, errors.Join(y.tag(name, fleet.ClusterLabel, "db"), y.tag(name, fleet.MaxDownLabel, "1")))
+			testcheck.NoError(y.T, y.tag(name, fleet.ClusterLabel, "db"))
 		}
 	}
 
