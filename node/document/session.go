@@ -169,7 +169,7 @@ func (r *sessionReader) readDocument(s spot, d *Session, tree any) {
 
 	inputs, _ := m["inputs"].(map[string]any)
 	for _, key := range []string{"s3BucketName", "cloudWatchLogGroupName"} {
-		if r.text(s.key("inputs"), inputs, key) != "" {
+		if name, _ := inputs[key].(string); name != "" { // Terraform sends null for an unset input
 			d.LogInputs = append(d.LogInputs, key)
 		}
 	}

@@ -20,6 +20,16 @@ properties:
   linux: {commands: [cd /, "tail {{ file }}"], runAsElevated: true, separateOutputStream: true}
 `
 
+// Terraform sends null for the inputs that are not set.
+func TestSessionLogInputs(t *testing.T) {
+	d, err := ParseSession([]byte(`{"schemaVersion": "1.0", "sessionType": "Standard_Stream",
+		"inputs": {"s3BucketName": "logs", "cloudWatchLogGroupName": null}}`))
+	testcheck.NoError(t, err)
+	if got := strings.Join(d.LogInputs, " "); got != "s3BucketName" {
+		t.Errorf("got %q, want only the input that is set", got)
+	}
+}
+
 func TestSession(t *testing.T) {
 	d, err := ParseSession([]byte(sampleSession))
 	testcheck.NoError(t, err)
