@@ -39,6 +39,8 @@ var intendedBreaks = []intendedBreak{
 	{"import-secrets", 2, "exec fleet import values.json --to infra", 2, partialImport},
 	{"import-secrets", 8, "exec fleet import - metadata.json --secrets --to infra", 2, partialImport},
 	{"import-secrets", 25, "exec fleet import values.json --secrets", 2, partialImport},
+	{"param-flat", 42, "exec fleet run node01 --document pflatsecret", 5, maskedOutput},
+	{"param-flat", 43, "stdout '^c4n4ry c4n4ry$'", 0, maskedOutput},
 	{"param-put", 15, "exits 1 fleet param put /pput/url http://b --if-version -1", 64, "a negative version is refused"},
 	{"roles-commands", 37, "exec fleet run 'node*!node02' --dry-run -- true", 2, forbiddenHosts},
 	{"roles-commands", 41, "exec fleet run @some --dry-run -- true", 2, forbiddenHosts},
@@ -54,12 +56,14 @@ const (
 	forbiddenHosts = "a command exits with 2 if roles forbid some of its hosts"
 	unsentInput    = "unsent stdin is refused"
 	emptyValue     = "an empty value is refused"
+	maskedOutput   = "known secrets are masked in output"
 )
 
 // upgradeSteps are the edits that CHANGELOG.md asks for, by script of upgrade.Last: each text, and then its
 // replacement. With them, a script must work as before. Empty the list when you pin a new release.
 var upgradeSteps = map[string][]string{
 	"audit-details": {"run node02 --credential web --", "run node02 --user root --credential web --"},
+	"audit-export":  {"--role viewer", "--role auditor"},
 	"cp-delete": {
 		"--exclude '*.", "--exclude-files '*.",
 		"--exclude 'n", "--exclude-hosts 'n",

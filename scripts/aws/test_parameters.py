@@ -211,7 +211,7 @@ def test_fleet_cli_shows_the_expiration(admin, ssm, root):
     policy = {"Type": "Expiration", "Version": "1.0", "Attributes": {"Timestamp": when}}
     ssm.put_parameter(Name=name, Type="String", Value="old", Tier="Advanced", Policies=json.dumps([policy]))
     assert when in admin.run(f"fleet param show {name}")
-    assert when in admin.run(f"fleet param put {name} new 2>&1")
+    assert when in admin.run(f"fleet param put {name} new --type String 2>&1")
 
 
 @pytest.mark.parametrize("path, hint", [("/aws/reference/secretsmanager", "Secrets Manager"), ("/aws/service/debian", "public parameters")])
