@@ -1,7 +1,8 @@
 package access
 
-// Some parameters of a document are run as code. A rule that allows any value for one allows any
-// command, although it seems to allow only a document. So a role gets such a parameter only by name.
+// Some parameters of a document are run as code, or choose the server that it downloads code from. A rule
+// that allows any value for one allows any command, although it seems to allow only a document. So a role
+// gets such a parameter only by name.
 
 import (
 	"fmt"
@@ -40,6 +41,9 @@ func codeParameters(r *fleet.AccessRule, d *fleet.DocumentRule, u *uses) []strin
 	}
 
 	names := maps.Clone(u.commands)
+	if !definition.BuiltIn(d.Name) { // a built-in document that takes a source exists to run the caller's content
+		maps.Copy(names, u.origins)
+	}
 	if d.Name == "Fleet-RunShellScript" && allowsAny(d, "environment") {
 		names["environment"] = true // PATH chooses the programs
 	}
@@ -110,7 +114,7 @@ func (p *pinning) unnamedCodeParameters(u *uses) []string {
 }
 
 func (p *pinning) anyCommandError(parameter string) error {
-	return operator.Usagef("%s runs its parameter %s as a command, so the role would allow any command", p.doc.Name, parameter).
+	return operator.Usagef("%s runs or downloads what its parameter %s says, so the role would allow any command", p.doc.Name, parameter).
 		WithHint("list the allowed values with --parameter %[1]s=VALUE, or allow any with --parameter %[1]s; "+
 			"in a file, write Parameters: {%[1]s: [VALUE]} or {%[1]s: []}", parameter)
 }

@@ -44,6 +44,11 @@ var pinDocuments = testDocuments{
 	"names":    oneStep("V: {type: StringList}", "fleet:cron", "schedule: '@daily', command: date, forEach: '{{ V }}'"),
 	"item":     oneStep("V: {type: String}", "fleet:cron", "schedule: '@daily', forEach: [{name: a, command: '{{ V }}'}]"),
 	"checked":  oneStep("V: {type: String}", "fleet:line", "path: /f, line: a, health: [date, '{{ V }}']"),
+	"anyurl":   oneStep("V: {type: String}", "aws:downloadContent", "sourceType: HTTP, sourceInfo: {url: '{{ V }}'}"),
+	"anyhost":  oneStep("V: {type: String}", "aws:downloadContent", "sourceType: HTTP, sourceInfo: {url: 'https://{{ V }}/a'}"),
+	"anyinfo":  oneStep("V: {type: String}", "aws:downloadContent", "sourceType: HTTP, sourceInfo: '{{ V }}'"),
+	"anymsi":   oneStep("V: {type: String}", "aws:applications", "action: Install, source: '{{ V }}'"),
+	"version":  oneStep("V: {type: String}", "aws:downloadContent", "sourceType: HTTP, sourceInfo: {url: 'https://example.com/{{ V }}'}"),
 	"wrapper":  oneStep("V: {type: String}", "aws:runDocument", "documentType: SSMDocument, documentPath: checked, documentParameters: {V: 'echo {{ V }}'}"),
 }
 
@@ -123,7 +128,7 @@ func TestPinWarnings(t *testing.T) {
 }
 
 func TestCodeParametersAreAllowedOnlyByName(t *testing.T) {
-	for _, name := range []string{"jobs", "item", "checked", "wrapper"} {
+	for _, name := range []string{"jobs", "item", "checked", "wrapper", "anyurl", "anyhost", "anyinfo", "anymsi"} {
 		if _, _, err := pin("Documents: "+name, PinOptions{}); err == nil || !strings.Contains(err.Error(), "would allow any command") {
 			t.Errorf("%s: got %v, want a refusal", name, err)
 		}
@@ -135,6 +140,7 @@ func TestCodeParametersAreAllowedOnlyByName(t *testing.T) {
 		document, chosen, parameter string
 		allowed                     bool
 	}{
+		{"version", "", "V", true},
 		{"Fleet-File", "Path=/etc/motd", "Validate", false},
 		{"Fleet-File", "Path=/etc/motd", "Target", false},
 		{"Fleet-File", "Path=/etc/motd", "Content", true},

@@ -45,6 +45,7 @@ type uses struct {
 	scripts   map[string]bool // unrestricted parameters that reach a script
 	commands  map[string]bool // those of them that run as code
 	sources   map[string]bool // unrestricted parameters that choose what is downloaded or run
+	origins   map[string]bool // those of them that choose the server or repository
 	outside   bool            // a step takes unverified content from outside the fleet
 	canReboot bool            // a script step treats exit code 194 as a reboot request
 	unnamed   bool            // the name of a nested document is not known in advance
@@ -63,6 +64,7 @@ func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]str
 		scripts:  map[string]bool{},
 		commands: map[string]bool{},
 		sources:  map[string]bool{},
+		origins:  map[string]bool{},
 	}
 
 	for _, d := range versions {
@@ -197,6 +199,7 @@ func (u *uses) recordInstaller(s *document.Step, values map[string][]string) {
 	// The content is unverified if any choice of values results in a source without a hash.
 	source, _ := s.Inputs["source"].(string)
 	hash, _ := s.Inputs["sourceHash"].(string)
+	collectUnrestricted(u.origins, values, serverOf(source))
 	names := referencedParameters([]any{source, hash}, values)
 	for chosen := range combinations(values, names) {
 		if substitute(source, chosen) != "" && substitute(hash, chosen) == "" {
@@ -287,6 +290,7 @@ func (u *uses) inspectSource(s *document.Step) nestedDocument {
 	}
 
 	source, err := s.Download(u.recordCredential)
+	u.recordOrigin(s, source.Info)
 	if err != nil {
 		// A placeholder can make the source invalid. Only its type is known then.
 		if !strings.EqualFold(source.Type, "SSMDocument") {
@@ -307,6 +311,28 @@ func (u *uses) inspectSource(s *document.Step) nestedDocument {
 		return u.inspectDocumentStep(s)
 	}
 	return nestedDocument{name: source.Info["name"]}
+}
+
+// recordOrigin records the unrestricted parameters that choose where a download comes from. info is
+// its sourceInfo, or empty if that cannot be parsed.
+func (u *uses) recordOrigin(s *document.Step, info map[string]string) {
+	collectMarkers(u.origins, fmt.Sprint(s.Inputs["sourceType"]))
+	if len(info) == 0 {
+		collectMarkers(u.origins, fmt.Sprint(s.Inputs["sourceInfo"]))
+	}
+	for _, text := range []string{serverOf(info["url"]), serverOf(info["path"]), info["owner"], info["repository"]} {
+		collectMarkers(u.origins, text)
+	}
+}
+
+// serverOf returns a URL without its path, or any other text unchanged.
+func serverOf(url string) string {
+	scheme, rest, isURL := strings.Cut(url, "://")
+	if !isURL {
+		return url
+	}
+	server, _, _ := strings.Cut(rest, "/")
+	return scheme + "://" + server
 }
 
 // recordCredential records a step's credential as a stored parameter instead of reading it.
