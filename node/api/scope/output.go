@@ -85,7 +85,7 @@ func (s *Scope) requestOutputTest(req *entry.SendCommandV1) outputTest {
 	need := req.Permission()
 	replays := s.HostTest(policy.Request{Operation: policy.ReplaySession, Account: need.Account})
 
-	// A dry run reveals no more than the command itself, so a role does not have to list its marker.
+	// Permission to run the command covers its dry run, so a role does not have to list that marker.
 	need.Parameters = maps.Clone(need.Parameters)
 	delete(need.Parameters, document.DryRunOnly)
 	sends := s.HostTest(need)

@@ -36,16 +36,12 @@ func commandInput(env *cmdenv.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
-	api, err := env.Connect(c)
+	api, id, end, err := resolveCommand(env, c)
 	if err != nil {
 		return err
 	}
-	defer api.Close()
+	defer end()
 
-	id, err := findCommand(env, c, api, c.Args().First())
-	if err != nil {
-		return err
-	}
 	input, err := run.OpenInput(c.Context, api, id)
 	if err != nil {
 		return err

@@ -110,7 +110,7 @@ func (f *hostFindings) isStillGone(id fleet.NodeID) bool {
 func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 	output, err := readStdout(ctx, f.hosts.host, c, row)
 	masked := row.Has(fleet.StdoutMasked) // only below entry.Level9: voters of release 0.6.0 would use it as a value
-	if masked || fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
+	if masked || (fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience()) {
 		// Tell the other voters, so that they derive the same record.
 		f.req.Doubtful = append(f.req.Doubtful, key)
 		return nil, engine.ErrOutputLost

@@ -130,8 +130,12 @@ func shortTarget(r *fleet.AuditRecord) string {
 		const shortIDLength = 8
 		return r.Target[:shortIDLength]
 	}
-	if len(r.Hosts) == 1 && (string(r.Hosts[0].ID) == r.Target || r.Kind == fleet.AuditDenial && r.Hosts[0].Name == r.Target) {
-		return ""
+	if len(r.Hosts) == 1 {
+		host := r.Hosts[0]
+		deniedByName := r.Kind == fleet.AuditDenial && host.Name == r.Target
+		if string(host.ID) == r.Target || deniedByName {
+			return ""
+		}
 	}
 
 	// A public key identifies a lease, whose name is in the request.

@@ -50,7 +50,7 @@ func (s *fileStep) printDiff(e *safefile.Entry, next []byte, own content) {
 	// Fleet makes a file with secrets private. Any other private file may have secrets that it does not know.
 	worldReadable := !e.Hidden && e.Stat.Mode&unix.S_IROTH != 0
 	managedWithSecrets := own.secret && bytes.Equal(own.bytes, next)
-	confidential := !worldReadable && !managedWithSecrets || s.unusableRecord() != ""
+	confidential := (!worldReadable && !managedWithSecrets) || s.unusableRecord() != ""
 
 	mask := newDiffMask(string(old), own, readMarker(s.secretMarker(e.Path)), s.tx.secrets, confidential)
 	lines := mask.apply(textdiff.Unified(string(old), string(next)))
