@@ -544,6 +544,11 @@ func TestResponseFromAFormerAddressIsDropped(t *testing.T) {
 			testcheck.NoError(t, l.q.CaughtUp(t.Context(), s.ID))
 		}
 
+		// Raft sends one request at a time to a member, so the requests below must not overlap with its own.
+		// CaughtUp does not wait for the entry that records the key.
+		eventually(t, "the member has the whole log", func() bool { return m.q.raft.LastIndex() == l.q.raft.LastIndex() })
+		synctest.Wait()
+
 		transport := gatedTransport{q: l.q}
 		transport.provingTransport = provingTransport{NetworkTransport: l.q.trans, doubt: &l.q.doubt, lease: DefaultTiming.Lease}
 		term := l.q.raft.CurrentTerm()
