@@ -152,6 +152,9 @@ func (n *Node) Pending(command fleet.CommandID) (waiting string, pending bool) {
 	return n.commands.Runner.Pending(command)
 }
 
+// Running reports whether a command, or a run that the host has started by itself, has not ended.
+func (n *Node) Running(command fleet.CommandID) bool { return n.commands.Runner.Running(command) }
+
 // Voters returns the voters listed in trust.json.
 func (n *Node) Voters() []fleet.NodeID { return n.self.Voters() }
 

@@ -43,6 +43,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/command/receiver"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/paramendpoint"
@@ -116,6 +117,7 @@ type Node struct {
 	parts         []part.Named
 	upgrades      *upgradestep.Upgrader
 	patches       *patch.Part
+	drains        *drain.Part
 	files         *filestore.Store
 	inventory     *inventory.Inventory
 	paramEndpoint *paramendpoint.Endpoint
@@ -307,6 +309,7 @@ func (n *Node) openOrders() (*receiver.Orders, error) {
 		Self:          n.self,
 		View:          n.fleetView,
 		Member:        n.raftMember,
+		Turns:         n.drains,
 		InhibitorWait: n.cfg.InhibitorWait,
 		System:        n.bootSystem(),
 		Logger:        n.log,

@@ -6,6 +6,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/cluster/metrics"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
 	"fleet/node/feature/inventory"
@@ -34,7 +35,8 @@ func (n *Node) hostParts() []part.Named {
 	n.inventory = inventory.New(n, n.cfg.Inventory)
 	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
 	n.paramEndpoint = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
-	n.associations = statemanager.New(n, n.inventory)
+	n.drains = drain.New(n)
+	n.associations = statemanager.New(n, n.inventory, n.drains)
 	if n.cfg.Restart { // the agent owns its machine
 		n.associations.WatchServices()
 	}
@@ -46,7 +48,7 @@ func (n *Node) hostParts() []part.Named {
 	}
 	n.files = filestore.New(n)
 	n.files.NameOf = n.fleetView.DisplayName
-	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
+	n.patches = patch.New(n, n.inventory, n.files, n.drains, n.cfg.Restart, n.cfg.PatchRoot)
 	n.patches.Pins = n.associations.Pins
 	values := files.Values{
 		Record:    n.associations.RecordFor,
@@ -61,6 +63,7 @@ func (n *Node) hostParts() []part.Named {
 		{Name: "inventory", Part: n.inventory},
 		{Name: "apps", Part: n.paramEndpoint},
 		{Name: "stored files", Part: n.files},
+		{Name: "holds", Part: n.drains},
 		{Name: "patches", Part: n.patches},
 		{Name: "hardening", Part: hardening.New(n, n.inventory, n.files)},
 		{Name: "software packages", Part: softwarepkg.New(n, n.inventory, n.files)},

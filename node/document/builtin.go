@@ -52,6 +52,12 @@ const Reboot = "Fleet-Reboot"
 // because a role that allows Reboot must not allow scripts.
 const DrainAndReboot, ActionDrainAndReboot = "Fleet-DrainAndReboot", "fleet:drainAndReboot"
 
+// The documents and actions of "fleet node drain" and "fleet node release".
+const (
+	Drain, ActionDrain     = "Fleet-Drain", "fleet:drain"
+	Release, ActionRelease = "Fleet-Release", "fleet:release"
+)
+
 // Reboots reports whether a name is one of the documents of "fleet reboot".
 func Reboots(name string) bool { return name == Reboot || name == DrainAndReboot }
 

@@ -26,6 +26,7 @@ const (
 	CanLimitChecks     Capability = "LimitedChecks" // it skips the steps that ignore the parameter Check
 	CanConvertScripts  Capability = "ScriptConversion"
 	CanOpenInput       Capability = "SealedInput"
+	CanHold            Capability = "Holds"
 )
 
 type capabilityEntry struct {
@@ -47,6 +48,7 @@ var capabilities = []capabilityEntry{
 	{CanLimitChecks, "a check of steps that ignore Check"},
 	{CanConvertScripts, "scripts with CRLF line endings or a byte order mark"},
 	{CanOpenInput, "sealed input (--stdin and --env NAME)"},
+	{CanHold, "fleet node drain and release"},
 }
 
 // position returns the index in capabilities, or -1 if only a newer release has c.

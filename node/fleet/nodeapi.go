@@ -75,6 +75,9 @@ type NodeView struct {
 	Reach    string `json:"Reach,omitempty"`
 	ReachVia NodeID `json:"ReachVia,omitempty"`
 
+	// Holds are the owners that keep the host out of service, oldest first.
+	Holds []Hold `json:"Holds,omitempty"`
+
 	// Platform is Windows or MacOS if the host's inventory says so, and otherwise absent.
 	Platform string `json:"Platform,omitempty"`
 

@@ -1,5 +1,5 @@
 // Package rebootguard delays or refuses a reboot if the host would not boot again, a program
-// inhibits the shutdown, or the quorum would be lost.
+// inhibits the shutdown, its cluster would lose a second member, or the quorum would be lost.
 package rebootguard
 
 import (
@@ -18,8 +18,13 @@ import (
 	"fleet/node/system/process"
 )
 
-// quorumWait is how long a voter's reboot waits for the other voters.
-const quorumWait = 30 * time.Minute
+// othersWait is how long a reboot waits for the other members of its cluster, and for the other voters.
+const othersWait = 30 * time.Minute
+
+// Turns gives the members of a cluster their turns to reboot; see drain.Part.
+type Turns interface {
+	RequestRebootTurn(ctx context.Context, command fleet.CommandID) (wait string, _ error)
+}
 
 // System is what a host asks its operating system about reboots.
 type System interface {
@@ -45,6 +50,7 @@ type Config struct {
 	Self          *self.Host
 	View          *fleetview.View
 	Member        raftmember.Current
+	Turns         Turns
 	InhibitorWait time.Duration // how long a shutdown inhibitor can delay a reboot
 	System        System
 	Logger        *slog.Logger
@@ -70,7 +76,7 @@ func (g *Guard) Abandon() { g.rebooting.Store(false) }
 
 // Check returns what the reboot must wait for, "" if it may start, or an error if it must not
 // happen.
-func (g *Guard) Check(ctx context.Context, waited time.Duration) (wait string, err error) {
+func (g *Guard) Check(ctx context.Context, command fleet.CommandID, waited time.Duration) (wait string, err error) {
 	if err := g.cfg.System.CheckBootable(ctx); err != nil {
 		return "", err
 	}
@@ -83,6 +89,18 @@ func (g *Guard) Check(ctx context.Context, waited time.Duration) (wait string, e
 		g.cfg.Logger.Warn("ignoring a shutdown inhibitor that is still held after the inhibitor-wait timeout", "holders", holders)
 	}
 
+	member, err := g.cfg.Turns.RequestRebootTurn(ctx, command)
+	if err != nil {
+		return "", err
+	}
+	if member != "" {
+		g.Abandon()
+		if waited > g.cfg.InhibitorWait+othersWait {
+			return "", fmt.Errorf("gave up waiting for %s", member)
+		}
+		return member, nil
+	}
+
 	absent := g.absentVoters(ctx)
 	if len(absent) == 0 {
 		return "", nil
@@ -90,7 +108,7 @@ func (g *Guard) Check(ctx context.Context, waited time.Duration) (wait string, e
 
 	// Clear the rebooting flag while waiting, or the other voters would count this one as absent.
 	g.Abandon()
-	if waited > g.cfg.InhibitorWait+quorumWait {
+	if waited > g.cfg.InhibitorWait+othersWait {
 		return "", fmt.Errorf("the quorum would be lost without %s", fleet.FewOf(absent))
 	}
 	return fleet.FewOf(absent) + ", without which the quorum would be lost", nil

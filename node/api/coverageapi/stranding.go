@@ -12,10 +12,8 @@ import (
 	"fleet/node/command/engine"
 	"fleet/node/feature/coverage"
 	"fleet/node/fleet"
-	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
-	"fleet/raftfsm/state"
 )
 
 // strandingEffects names the drained hosts of the associations that some consequences affect.
@@ -40,10 +38,7 @@ func (h *Handlers) strandingEffects(ctx context.Context, sc *scope.Scope, conseq
 			work = proposed.Work[i]
 		}
 		if hosts := hostsLeftBehind(drained, work, proposed); hosts != "" {
-			effects = append(effects, strandingEffect(c, hosts, work != nil))
-		}
-		if work == nil && isDraining(sc.Store.View, c.Name) {
-			effects = append(effects, interruptedDrainEffect(c))
+			effects = append(effects, strandingEffect(c, hosts))
 		}
 	}
 	return effects, nil
@@ -61,31 +56,8 @@ func hostsLeftBehind(hosts []*fleet.Node, work *coverage.Work, proposed *coverag
 	return nodeset.Fold(names)
 }
 
-func strandingEffect(of fleet.Consequence, hosts string, stillDefined bool) fleet.Consequence {
-	remedy := "return it to service by hand, as its after script would"
-	if stillDefined {
-		remedy = fleet.ReleaseAdvice(of.Name, hosts)
-	}
+func strandingEffect(of fleet.Consequence, hosts string) fleet.Consequence {
+	remedy := "repair it and run: fleet node release " + hosts
 	message := fmt.Sprintf("this change leaves %.500s drained by association %s", hosts, of.Name)
 	return fleet.Consequence{Type: of.Type, Name: of.Name, Effect: fleet.EffectWarns, Message: message, Remedy: remedy}
-}
-
-// isDraining reports whether an association has a rollout in progress that takes hosts out of service.
-func isDraining(v state.View, name string) bool {
-	rollout := v.Rollouts(name).Open
-	if rollout == nil {
-		return false
-	}
-	a, err := association.Parse(v.DefinedContent(v.SourceOf(&rollout.Execution).Content))
-	return err == nil && association.HooksOf(a).Drains()
-}
-
-func interruptedDrainEffect(of fleet.Consequence) fleet.Consequence {
-	return fleet.Consequence{
-		Type:    of.Type,
-		Name:    of.Name,
-		Effect:  fleet.EffectWarns,
-		Message: "association " + of.Name + " is draining hosts for a rollout; after this change, a host on which that fails stays drained, and nothing reports it",
-		Remedy:  "wait for the rollout to end; if it is too late, check the hosts of its last command: fleet command ls",
-	}
 }

@@ -113,6 +113,7 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 		v := nodeView(cluster, n)
 		v.Replaces = c.Scope.Mention(v.Replaces)
 		v.ReachVia = c.Scope.Mention(v.ReachVia)
+		v.Holds = store.HostHolds(n.ID)
 		v.Flapping = h.isFlapping(store.View, cluster, n.ID)
 		v.ReportedOffline = fleet.InstantOf(events.LostSince(store.View, n.ID))
 		if req.Brief {

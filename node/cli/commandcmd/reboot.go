@@ -51,7 +51,7 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 			remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
 		}, remoterun.RolloutFlags(), []cli.Flag{
 			patchflags.Opt.Before.Define("run the script `FILE` on each host before its reboot, to take it out of service"),
-			patchflags.Opt.After.Define("run the script `FILE` on each host afterward, even after a failure, to return it to service"),
+			patchflags.Opt.After.Define("run the script `FILE` on each host afterward, to return it to service"),
 			patchflags.HealthFlag(),
 			cmdenv.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
 			remoterun.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),

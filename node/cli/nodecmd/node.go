@@ -74,6 +74,8 @@ Example:
   fleet node rename mi-0123456789abcdef0 web1` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.ExactArgs(2), nodeRename),
+			nodeDrainCommand(env),
+			nodeReleaseCommand(env),
 			nodeRmCommand(env),
 		},
 	}
@@ -183,6 +185,12 @@ func writeNodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
 			display.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, display.LabelText(n.Labels))
 	}
 	t.Write(w)
+
+	for _, n := range nodes {
+		if len(n.Holds) > 0 {
+			env.Notes([]string{n.Name + " is out of service " + holdsText(n.Holds)})
+		}
+	}
 	warnOfHostProblems(env, nodes)
 }
 
@@ -262,6 +270,7 @@ func writeNodeDetail(env *cmdenv.Env, w io.Writer, n nodeDetail) {
 		"ID", string(n.InstanceId),
 		"role", display.RoleText(n.Role, n.Leader),
 		"status", n.PingStatus,
+		"out of service", holdsText(n.Holds),
 		"heard", display.Ago(env.Now(), n.LastPing),
 		"reach", display.ReachText(n.Reach, string(n.ReachVia)),
 		"address", n.Address,

@@ -5,11 +5,11 @@ import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
 var opt = flagdef.Bind[struct {
-	Removed, Script flagdef.Bool
+	Force, Removed, Script flagdef.Bool
 
 	Limit flagdef.Int
 
 	Address, Binary flagdef.List
 
-	Description, Expires, Name, Replaces, Search, Status, TokenFile flagdef.String
+	Description, Expires, Name, Reason, Replaces, Search, Status, TokenFile flagdef.String
 }]()

@@ -107,6 +107,7 @@ var featureRules = []featureRule{
 	{pattern: `ports\.nft`, check: validPortRules, loss: "its port rules until their associations run again"},
 	{pattern: `port-owners\.json`, check: validJSON, loss: "which association set each port rule"},
 	{pattern: `patch/state\.json`, check: validJSON, loss: "its patch history, its holds and any unfinished installation"},
+	{pattern: `drain/holds\.json`, check: validJSON, loss: "who has taken it out of service, and the scripts that return it"},
 	{pattern: `patch/published\.json`, check: validJSON, loss: "the dates of the package indexes from its peers"},
 	{pattern: softwarePackageDir + `state\.json`, check: validJSON, loss: "that it installed this software package"},
 	{pattern: `account-notes/` + digestName, check: checkNotBlank, loss: "an account's earlier expiry date or group, or the IDs of removed accounts"},
@@ -179,5 +180,6 @@ var featureRules = []featureRule{
 	{pattern: `facts/(reports|index|index-\d{6}|half|other)\.db(-wal|-shm|-journal)?`, outcome: scratch},
 	{pattern: fetchedContentPath + `\.partial|stored/\.fleet-partial-[0-9a-f]{24}~`, outcome: scratch},
 	{pattern: `patch/(` + hookScriptName + `|finish\.json|lock|holder|progress|waiting|patch\.reason)`, outcome: scratch},
+	{pattern: `drain/(` + hookScriptName + `|lock|reboot)`, outcome: scratch},
 	{pattern: `work/(local-)?[0-9a-f]{32}(/|\.restart.*|\..+/)`, outcome: scratch},
 }

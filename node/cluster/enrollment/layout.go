@@ -42,7 +42,7 @@ func exactlyOneOf(patterns ...string) string {
 // sharedDir matches the subdirectories that may predate fleet, and so can contain the user's
 // files next to fleet's. Ownership is checked for each entry inside them.
 var sharedDir = lazyregexp.New(exactlyOneOf(
-	"keys", "associations", "blob", "facts", "hardening", "once-runs",
+	"keys", "associations", "blob", "drain", "facts", "hardening", "once-runs",
 	"packages", "partials", "reloads", "secret-files", "loaded-files", "account-notes",
 	"patch", "recordings", "session-spool", "session-index", "stored", "work",
 	storeName,

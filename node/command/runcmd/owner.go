@@ -52,7 +52,7 @@ func (r *Runner) claimOf(id fleet.CommandID, content, parameters []byte) claim {
 }
 
 // drainsAndReboots reports whether a command is a reboot with scripts. That owns the host like an
-// installation, or an association's after script could return the host to service in the middle of it.
+// installation, or an association could change the host in the middle of it.
 func (r *Runner) drainsAndReboots(content []byte) bool {
 	doc, err := r.documents.parse(content)
 	return err == nil && slices.ContainsFunc(doc.Steps, func(s document.Step) bool { return s.Action == document.ActionDrainAndReboot })
@@ -224,4 +224,17 @@ func (r *Runner) Pending(command fleet.CommandID) (waiting string, pending bool)
 		}
 	}
 	return "", false
+}
+
+// Running reports whether a command or a local run has not ended, even if it has yet to resume after a reboot.
+func (r *Runner) Running(id fleet.CommandID) bool {
+	if _, pending := r.Pending(id); pending {
+		return true
+	}
+
+	// A run enters r.running before it removes that file.
+	resuming := r.exists(restartName(localKey(id)))
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return resuming || r.running[localKey(id)] != nil
 }

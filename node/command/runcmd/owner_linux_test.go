@@ -71,7 +71,7 @@ func TestInstallationOwnsHost(t *testing.T) {
 
 type refusingGuard struct{ abandoned atomic.Bool }
 
-func (*refusingGuard) Check(context.Context, time.Duration) (string, error) {
+func (*refusingGuard) Check(context.Context, fleet.CommandID, time.Duration) (string, error) {
 	return "", errors.New("no quorum")
 }
 func (g *refusingGuard) Abandon() { g.abandoned.Store(true) }

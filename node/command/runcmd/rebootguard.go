@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/command/journal"
+	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/raftfsm/entry"
 )
@@ -15,7 +16,7 @@ import (
 type RebootGuard interface {
 	// Check returns why the reboot must wait, or an error if it must not happen.
 	// waited is the time since the step asked for it.
-	Check(ctx context.Context, waited time.Duration) (wait string, err error)
+	Check(ctx context.Context, command fleet.CommandID, waited time.Duration) (wait string, err error)
 	// Abandon is called after the last Check if the host does not reboot.
 	Abandon()
 }
@@ -109,7 +110,7 @@ func (r *Runner) rebootObstacle(ctx context.Context, k journal.Key, began time.T
 	if r.cfg.Guard == nil {
 		return "", nil
 	}
-	return r.cfg.Guard.Check(ctx, time.Since(began))
+	return r.cfg.Guard.Check(ctx, k.Command, time.Since(began))
 }
 
 // rebootDeadline returns the latest fleet time at which a command may reboot the host: the voters stop

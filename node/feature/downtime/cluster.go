@@ -19,9 +19,9 @@ import (
 // that have the same cluster label. Before one of them starts, the leader asks all of them for
 // their state:
 //
-//   - If patching has harmed another member, the host waits, because it could be harmed too.
-//   - If a member is down for another reason, the host waits too, unless fleet.MaxDownLabel allows
-//     one more member to be down.
+//   - If a change has harmed another member, the host waits, because it could be harmed too.
+//   - If a member is down for another reason, or a person has taken it out of service, the host waits
+//     too, unless fleet.MaxDownLabel allows one more member to be down.
 
 const (
 	askTime            = 3 * time.Second
@@ -34,7 +34,7 @@ type answer struct {
 	rpc.PatchStateResponse
 	up bool // a host whose state is unknown counts as down
 
-	changing bool // an association has its turn there; see withDrainState
+	changing bool // it has asked for a turn, and is using it; see withDrainState
 }
 
 // ask queries hosts in parallel for their patch state and that of their command, if any.
@@ -79,10 +79,11 @@ type survey struct {
 	v       state.View
 	c       *fleet.Command
 	answers map[fleet.NodeID]answer
+	locks   hostLocks
 }
 
 func (g *Gate) survey(v state.View, c *fleet.Command) *survey {
-	return &survey{Gate: g, v: v, c: c, answers: map[fleet.NodeID]answer{}}
+	return &survey{Gate: g, v: v, c: c, answers: map[fleet.NodeID]answer{}, locks: locksFor(v, c)}
 }
 
 func clusterOf(v state.View, id fleet.NodeID) string {
@@ -125,16 +126,19 @@ func (s *survey) describeProblem(id fleet.NodeID) string {
 	recorded := s.v.PatchHost(id)
 	row := target{s.c.ID, id}.row(s.v)
 	failed := row != nil && engine.PatchOutcome(row) == fleet.PatchFailed
+	hold, holdFailed := failedHold(a.Holds)
 
 	switch {
 	case failed && isRebootCommand(s.c): // the host's patch state does not record this
 		return "its reboot failed"
+	case a.up && a.Trouble == "" && holdFailed:
+		return fleet.ReasonDrained + hold.String()
 	case a.up:
 		return state.PatchHost{Drained: a.Drained, Text: a.Trouble}.Problem()
 	case recorded.Kind != "":
 		return cmp.Or(recorded.Problem(), "it has not returned from its installation")
 	case hasDrainTurn(s.v, id):
-		return "it has not returned from a change by an association"
+		return "it has not returned from a change or a reboot"
 	case failed:
 		return "its installation failed"
 	}
@@ -146,23 +150,30 @@ type verdict struct {
 	wait string // the member to wait for, and why
 
 	inProgress bool // that member is only using its turn
+	locked     bool // a runbook has locked it, possibly for hours
 }
 
 // judge applies the rules at the top of this file to a host. The zero verdict lets it proceed.
 func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	cluster := clusterOf(s.v, id)
+	var members []*fleet.Node
+	if cluster != "" {
+		members = s.v.ClusterMembers(cluster)
+	}
+	if lock := s.locks.waitOf(id, members); lock != "" {
+		return verdict{wait: lock, inProgress: true, locked: true}
+	}
 	if cluster == "" {
 		return verdict{}
 	}
-	members := s.v.ClusterMembers(cluster)
 	s.askMembers(ctx, members)
 
 	needsRepair := s.describeProblem(id) != ""
-	if needsRepair && s.outOfService(id) {
-		return verdict{} // patching it takes nothing more from the cluster
+	if len(s.answers[id].Holds) > 0 || needsRepair && s.outOfService(id) {
+		return verdict{} // changing it takes nothing more from the cluster
 	}
 
-	var down []fleet.NodeID
+	var down []string
 	for _, n := range members {
 		if n.ID == id {
 			continue
@@ -178,14 +189,28 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 		if harm := s.describeProblem(n.ID); harm != "" && !wouldDeadlock {
 			return verdict{wait: fmt.Sprintf("%s: %s", n.ID, harm)}
 		}
-		if !up {
-			down = append(down, n.ID)
+		if absence := s.describeAbsence(n.ID); absence != "" {
+			down = append(down, fmt.Sprintf("%s: %s", n.ID, absence))
 		}
 	}
 	if limit := maxDown(members); len(down) >= limit {
-		return verdict{wait: fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)}
+		return verdict{wait: fmt.Sprintf("%s, and %s is %d", down[0], fleet.MaxDownLabel, limit)}
 	}
 	return verdict{}
+}
+
+// describeAbsence returns why a member counts as down, or "".
+func (s *survey) describeAbsence(id fleet.NodeID) string {
+	a := s.answers[id]
+	switch {
+	case len(a.Holds) > 0:
+		return "it is out of service for " + a.Holds[0].Holder()
+	case !a.up:
+		return "it is down"
+	case a.Drained: // it runs release 0.6.0, which reports no holds
+		return "it is out of service"
+	}
+	return ""
 }
 
 // outOfService reports whether a host is drained. For an undo, a stopped service is enough.

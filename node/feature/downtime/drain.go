@@ -6,7 +6,8 @@ package downtime
 // key-value pair in the replicated state.
 //
 // Only the host knows whether it needs a change, and it also changes without any command: to correct
-// drift, or to go back after a failed rollout. So it asks for its turn when it is about to drain:
+// drift, or to go back after a failed rollout. So it asks for its turn when it is about to drain. It does
+// the same for "fleet node drain", and before the reboot that a script requests with its exit code:
 //
 //  1. The host starts to report that it is changing, and then calls beginDrain.
 //  2. The leader applies the rules of cluster.go and turn.go. If they allow the change, it commits a
@@ -50,50 +51,71 @@ func hasDrainTurn(v state.View, id fleet.NodeID) bool {
 	return v.Condition(drainKey(id)) != nil
 }
 
-// beginDrain decides whether a host may leave service to apply an association.
+// beginDrain decides whether a host may leave service.
 func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.DrainBeginRequest) (*rpc.DrainBeginResponse, error) {
 	if !g.host.Leads() {
 		return nil, fleet.Errorf(fleet.Unavailable, "this voter is not the leader")
 	}
+	g.mu.Lock()
+	turnsSeen := g.drainTurns
+	g.mu.Unlock()
+
 	store, err := g.host.Read(ctx) // a new leader must see the turns that the last one gave
 	if err != nil {
 		return nil, err
 	}
 	v := store.Snapshot().View
-	if v.Newest(fleet.AssociationType, req.Association) == nil {
+	if req.Association != "" && v.Newest(fleet.AssociationType, req.Association) == nil {
 		return nil, fleet.Errorf(fleet.Denied, "the association was removed")
 	}
-	if clusterOf(v, peer.Node) == "" {
-		return new(rpc.DrainBeginResponse), nil
+
+	// The rules are written for commands, so describe the change as a command whose hosts take turns.
+	change := &fleet.Command{Turns: true}
+	t := target{req.Command, peer.Node}
+	if row := t.row(v); row != nil && !row.State.Final() {
+		if g.disrupts(v, v.Command(t.command)) {
+			return new(rpc.DrainBeginResponse), nil // it got its turn before it started
+		}
+		change.Execution = v.Command(t.command).Execution
 	}
 
 	// This can take seconds if a member is down, so it runs without the lock.
-	verdict := g.judgeDrain(ctx, v, peer.Node)
-	if verdict.wait != "" {
-		return &rpc.DrainBeginResponse{Wait: withNames(v, verdict.wait), Broken: !verdict.inProgress}, nil
+	verdict := g.judgeDrain(ctx, v, change, peer.Node)
+	if verdict.wait == "" && clusterOf(v, peer.Node) != "" {
+		verdict.inProgress = true
+		if verdict.wait, err = g.giveDrainTurn(ctx, peer.Node, turnsSeen); err != nil {
+			return nil, err
+		}
+	}
+	if t.row(v) != nil {
+		g.setWait(t, verdict.wait)
+	}
+	if verdict.wait == "" {
+		return new(rpc.DrainBeginResponse), nil
 	}
 
-	wait, err := g.giveDrainTurn(ctx, peer.Node)
-	return &rpc.DrainBeginResponse{Wait: withNames(v, wait)}, err
+	g.wakeMonitor()
+	byPerson := req.Association == "" && !req.Reboot
+	return &rpc.DrainBeginResponse{Wait: withNames(v, verdict.wait), Broken: !verdict.inProgress || verdict.locked && byPerson}, nil
 }
 
-// judgeDrain applies the rules for a patch installation to a change by an association.
-func (g *Gate) judgeDrain(ctx context.Context, v state.View, id fleet.NodeID) verdict {
-	// The rules are written for commands, so describe the change as a command whose hosts take turns.
-	d := g.newDecision(v, &fleet.Command{Turns: true})
+// judgeDrain applies the rules for a patch installation to another change.
+func (g *Gate) judgeDrain(ctx context.Context, v state.View, change *fleet.Command, id fleet.NodeID) verdict {
+	d := g.newDecision(v, change)
 
-	// For patching, the voters form a cluster too. Draining an application does not affect the quorum,
-	// so only the host's labeled cluster counts here.
-	clusters := []string{clusterOf(v, id)}
-	if held, blocker := d.isBlockedByMember(id, clusters); held {
-		return verdict{wait: blocker, inProgress: true}
+	// For patching, the voters form a cluster too. Draining an application does not affect the quorum, and
+	// a voter guards its own reboots. So only the host's labeled cluster counts here.
+	if cluster := clusterOf(v, id); cluster != "" {
+		if held, blocker := d.isBlockedByMember(id, []string{cluster}); held {
+			return verdict{wait: blocker, inProgress: true}
+		}
 	}
 	return d.judge(ctx, id)
 }
 
 // giveDrainTurn commits a host's condition. It returns what to wait for if another member has got
-// a turn since judgeDrain.
-func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID) (wait string, _ error) {
+// a turn since g.drainTurns was turnsSeen.
+func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID, turnsSeen int) (wait string, _ error) {
 	if err := g.lockDrains(ctx); err != nil {
 		return "", err
 	}
@@ -105,17 +127,26 @@ func (g *Gate) giveDrainTurn(ctx context.Context, id fleet.NodeID) (wait string,
 		return changingText(member), nil
 	}
 
+	// Such a member may already have a hold, and no longer count as changing.
+	g.mu.Lock()
+	overtaken := g.lastDrain[cluster] > turnsSeen
+	g.mu.Unlock()
+	if overtaken {
+		return "another member of its cluster", nil
+	}
+
 	if err := g.setDrainCondition(ctx, id, drainConditionSet); err != nil {
 		return "", err
 	}
 	g.wakeMonitor()
 
 	// A patch or reboot command may be getting a turn in this cluster at the same moment. If it was
-	// first, its turn is in g.given, and this host waits. Otherwise giveTurn notices that g.drainTurns
+	// first, its turn is in g.given, and this host waits. Otherwise giveTurn notices that g.lastDrain
 	// has changed, and the command waits.
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.drainTurns++
+	g.lastDrain[cluster] = g.drainTurns
 	if holder := g.given[cluster].holder(g.host.Store().View); holder != "" && holder != id {
 		return fmt.Sprintf("%s: it is about to be patched or rebooted", holder), nil
 	}
@@ -138,7 +169,7 @@ func (g *Gate) findChangingMember(ctx context.Context, v state.View, cluster str
 }
 
 func changingText(member fleet.NodeID) string {
-	return fmt.Sprintf("%s: an association is changing it", member)
+	return fmt.Sprintf("%s: it is being changed or rebooted", member)
 }
 
 func (g *Gate) lockDrains(ctx context.Context) error {
@@ -153,6 +184,7 @@ func (g *Gate) lockDrains(ctx context.Context) error {
 func (g *Gate) unlockDrains() { <-g.drainLock }
 
 // drainState queries a host. It omits the failures of removed associations, which no run could clear.
+// If one has left the host out of service, its hold still shows that.
 func (g *Gate) drainState(ctx context.Context, v state.View, id fleet.NodeID) (*rpc.DrainStateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
@@ -185,6 +217,7 @@ func (g *Gate) withDrainState(ctx context.Context, v state.View, id fleet.NodeID
 	}
 
 	a.changing = hasTurn && reported.Changing // a host also reports that while it only asks for its turn
+	a.Holds = reported.Holds                  // these are newer
 	for _, failure := range reported.Failures {
 		a.Drained = a.Drained || failure.Drained
 		a.Trouble = fmt.Sprintf("association %s has failed on it", failure.Association) // the reason can quote output

@@ -60,10 +60,10 @@ func TestDrainHoldsTheCluster(t *testing.T) {
 		warns  bool
 	}{
 		"back in service":     {},
-		"changing":            {b: rpc.DrainStateResponse{Changing: true}, wait: "b: an association is changing it"},
+		"changing":            {b: rpc.DrainStateResponse{Changing: true}, wait: "b: it is being changed or rebooted"},
 		"failed":              {b: failed("app"), wait: "b: still drained: association app has failed on it", broken: true, warns: true},
 		"association removed": {b: failed("gone")},
-		"down":                {down: true, wait: "b: it has not returned from a change by an association", broken: true},
+		"down":                {down: true, wait: "b: it has not returned from a change or a reboot", broken: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newDrainLeader()
@@ -114,7 +114,7 @@ func TestSimultaneousTurns(t *testing.T) {
 	l.b.Changing = true
 	wantDrainResponse(t, g, "b", rpc.DrainBeginResponse{})
 
-	if wait, err := g.giveDrainTurn(t.Context(), "a"); wait == "" {
+	if wait, err := g.giveDrainTurn(t.Context(), "a", g.drainTurns); wait == "" {
 		t.Errorf("a second host may drain: %v", err)
 	}
 	if given := patching.giveTurn(target{"rest", "c"}); given {

@@ -1,5 +1,5 @@
-// Package downtime decides on the leader when a host may leave service, for a patch installation, a reboot
-// or an association that drains it (drain.go). It gives hosts their turns (turn.go), keeps clusters available
+// Package downtime decides on the leader when a host may leave service, for a patch installation, a reboot,
+// an association or a person (drain.go). It gives hosts their turns (turn.go), keeps clusters available
 // (cluster.go), chooses canaries by package (canary.go), raises alarms (monitor.go), and announces patch runs
 // (announce.go).
 //
@@ -53,7 +53,8 @@ type Gate struct {
 	started     map[target]time.Time       // targets that recently got or held a turn, which the monitor must check
 	unreachable map[fleet.NodeID]time.Time // when hosts last failed to answer
 	trials      map[string]*trials         // by run
-	drainTurns  int                        // how many turns associations have got
+	drainTurns  int                        // how many turns drain.go has given
+	lastDrain   map[string]int             // by cluster, drainTurns after its last such turn
 
 	parsing    sync.Mutex // guards:
 	parsed     map[fleet.CommandID]effect
@@ -95,6 +96,7 @@ func New(host Host) *Gate {
 		blocked:     map[target]bool{},
 		started:     map[target]time.Time{},
 		unreachable: map[fleet.NodeID]time.Time{},
+		lastDrain:   map[string]int{},
 		trials:      map[string]*trials{},
 	}
 }
@@ -107,6 +109,7 @@ func (g *Gate) Answer(s *rpc.Server) {
 	rpc.MethodPatchBegin.Handle(s, g.handlePatchBegin)
 	rpc.MethodPatchScripts.Handle(s, g.handleScriptsWithdrawn)
 	rpc.MethodDrainBegin.Handle(s, g.beginDrain)
+	rpc.MethodReportHolds.Handle(s, g.recordHolds)
 }
 
 func (g *Gate) wakeMonitor() {

@@ -162,13 +162,14 @@ func (m *monitor) turnDelays(
 	v state.View, c *fleet.Command, waits map[target]string, brokenClusters map[string]string,
 ) (notes []entry.Note, installing []fleet.NodeID) {
 	installs := m.isInstallCommand(v, c)
-	if !installs && !c.Turns {
-		return nil, nil
-	}
-
 	delayed := map[target]bool{}
 	for _, condition := range v.Conditions(state.InvocationKey(state.PatchDelayPrefix, c.ID, "")) {
 		delayed[targetOf(condition)] = true
+	}
+
+	// A host of any other command waits only if it asks for a turn itself (drain.go).
+	if !installs && !c.Turns && len(delayed) == 0 && !hasWaitingTarget(waits, c.ID) {
+		return nil, nil
 	}
 
 	for row := range v.EachInvocation(c.ID) {
@@ -191,6 +192,15 @@ func (m *monitor) turnDelays(
 		}
 	}
 	return notes, installing
+}
+
+func hasWaitingTarget(waits map[target]string, command fleet.CommandID) bool {
+	for t := range waits {
+		if t.command == command {
+			return true
+		}
+	}
+	return false
 }
 
 // pruneAndSnapshot drops the gate's outdated entries. It returns what each target waits for, and the
@@ -302,6 +312,7 @@ func endNote(c *state.Condition) entry.Note { return conditionNote(c.Key, "") }
 
 // endObsoleteConditions ends the conditions of removed hosts and commands, and delays that are over.
 func endObsoleteConditions(v state.View) (notes []entry.Note) {
+	notes = endHoldsOfRemovedHosts(v)
 	for _, c := range slices.Concat(v.Conditions(state.PatchHostPrefix), v.Conditions(state.PatchUnreachedPrefix)) {
 		if v.Node(fleet.NodeID(path.Base(c.Key))) == nil {
 			notes = append(notes, endNote(c))

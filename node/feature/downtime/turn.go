@@ -224,12 +224,12 @@ func (d *decision) isBlockedByMember(id fleet.NodeID, clusters []string) (held b
 func (d *decision) giveTurn(t target) bool {
 	clusters := d.clusters(t.node)
 
-	// An association can also get a turn, to drain a host (drain.go). If one did since this decision
-	// began, a member that reported itself in service may no longer be.
-	if len(clusters) > 0 && d.drainTurnsSeen != d.drainTurns {
-		return false
-	}
 	for _, cluster := range clusters {
+		// A host can also ask for a turn itself (drain.go). If one got it since this decision began, a
+		// member that reported itself in service may no longer be.
+		if d.lastDrain[cluster] > d.drainTurnsSeen {
+			return false
+		}
 		if holder := d.given[cluster].holder(d.v); holder != "" && holder != t.node {
 			return false
 		}

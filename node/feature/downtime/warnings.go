@@ -4,6 +4,7 @@ package downtime
 // replicated state (see monitor.go). This file turns them into status warnings.
 
 import (
+	"slices"
 	"strings"
 
 	"fleet/node/fleet"
@@ -16,7 +17,7 @@ const maxWarnings = 20
 // FleetWarnings reports the hosts that patching or an association has left out of service.
 func (g *Gate) FleetWarnings() []fleet.Warning {
 	v := g.host.Store().View
-	return append(patchedHostWarnings(v), failedDrainWarnings(v)...)
+	return slices.Concat(patchedHostWarnings(v), failedDrainWarnings(v), failedHoldWarnings(v))
 }
 
 // patchedHostWarnings names up to maxWarnings hosts for each kind of problem, and counts the rest.
@@ -48,6 +49,24 @@ func failedDrainWarnings(v state.View) (all []fleet.Warning) {
 		association, failed := strings.CutPrefix(c.Value, drainConditionFailed)
 		if failed && len(all) < maxWarnings {
 			all = append(all, warning.ClusterHeldBack.With(association, v.NodeName(targetOf(c).node)))
+		}
+	}
+	return all
+}
+
+// failedHoldWarnings names up to maxWarnings other hosts that a failure keeps out of service.
+func failedHoldWarnings(v state.View) (all []fleet.Warning) {
+	seen := map[fleet.NodeID]bool{}
+	for _, c := range v.Conditions(state.HoldPrefix) {
+		id := state.HostOfHold(c)
+		warnedAbove := v.PatchHost(id).Problem() != "" || strings.HasPrefix(v.ConditionValue(drainKey(id)), drainConditionFailed)
+		if seen[id] || warnedAbove || len(all) == maxWarnings {
+			continue
+		}
+		seen[id] = true
+
+		if hold, failed := failedHold(v.HostHolds(id)); failed {
+			all = append(all, warning.HostDrained.With(v.NodeName(id), hold.String()))
 		}
 	}
 	return all

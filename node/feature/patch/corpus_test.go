@@ -60,7 +60,7 @@ func TestCorpus(t *testing.T) {
 			t.Fatal(err)
 		}
 		for field, v := range map[string][2]any{
-			"Seen": {got.Seen, want.Seen}, "Open": {got.Open, want.Open}, "Changes": {got.Changes, want.Changes},
+			"Seen": {got.Seen, want.Seen}, "Open": {got.oldRun, want.Open}, "Changes": {got.Changes, want.Changes},
 			"Last": {got.Last, want.Last}, "LastNoReboot": {got.LastNoReboot, want.LastNoReboot},
 		} {
 			if !reflect.DeepEqual(v[0], v[1]) {
@@ -104,7 +104,7 @@ func fill(v reflect.Value) {
 // Load ignores unknown fields, so renaming or removing a released one would lose data silently.
 func TestCorpusFields(t *testing.T) {
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
-		var all Saved
+		var all storedState
 		fill(reflect.ValueOf(&all).Elem())
 		b, err := json.Marshal(&all)
 		testcheck.NoError(t, errors.Join(err, os.WriteFile(filepath.Join(dir, "fields.json"), b, 0o644)))
@@ -118,7 +118,7 @@ func TestCorpusFields(t *testing.T) {
 		testcheck.NoError(t, err)
 		decoder := json.NewDecoder(bytes.NewReader(b))
 		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(new(Saved)); err != nil {
+		if err := decoder.Decode(new(storedState)); err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
 	}

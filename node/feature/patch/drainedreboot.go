@@ -1,7 +1,7 @@
 package patch
 
 // "fleet reboot" with drain or health scripts runs as an installation that has no packages and always
-// reboots. It is stored as the open run, so finish.go and unhealthy.go apply to it, and a scan returns
+// reboots. It is stored as the open run, so finish.go and holds.go apply to it, and a scan returns
 // a host to service that it has left drained.
 //
 // It uses no package manager and has no baseline, so its report does not replace that of the last scan.
@@ -15,12 +15,11 @@ import (
 
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
-	"fleet/node/system/hookscript"
 )
 
 // drainAndReboot runs or resumes an order with RebootOnly. Its results are those of install.
 func (w *worker) drainAndReboot(ctx context.Context) (restart bool, err error) {
-	saved, err := Load(w.order.Dir)
+	saved, err := w.loadState(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -43,13 +42,14 @@ func (w *worker) drainAndReboot(ctx context.Context) (restart bool, err error) {
 		return false, w.verifyReboot(ctx, open)
 	}
 
-	if err := w.runScript(ctx, hookscript.Before, w.order.Before); err != nil {
-		return false, w.finishInstall(ctx, fmt.Errorf("not rebooted: the --before script failed: %w", err))
+	if err := w.takeHold(ctx); err != nil {
+		return false, w.finishInstall(ctx, fmt.Errorf("not rebooted: %w", err))
 	}
 	if ctx.Err() != nil {
 		return false, w.finishInstall(ctx, context.Cause(ctx))
 	}
 
+	open.Ready = true
 	open.Order.Boot = w.order.Boot // a power loss may have interrupted the script
 	if err := w.requestReboot(open); err != nil {
 		return false, w.finishInstall(ctx, err)
@@ -65,14 +65,14 @@ func (w *worker) checkCanReboot(saved *Saved) error {
 	case !w.order.Restarts:
 		return errors.New("this agent is not allowed to reboot its host")
 	case saved.Open != nil && !saved.Open.Order.RebootOnly:
-		return errors.New("a patch installation has not returned the host to service; run fleet patch scan first, or reboot without scripts")
+		return errors.New("a patch installation was interrupted; run fleet patch scan first, or reboot without scripts")
 	}
 	return nil
 }
 
 // beginReboot checks the host's health, and opens the run.
 func (w *worker) beginReboot(ctx context.Context) error {
-	if err := w.checkHealth(ctx, hookscript.Before, healthBeforeTime); err != nil {
+	if err := w.checkHealthBefore(ctx); err != nil {
 		return err
 	}
 
@@ -98,14 +98,17 @@ func (w *worker) storeRebootResult(ctx context.Context) {
 	// A reboot does not repair packages, so it cannot clear the trouble that they have caused.
 	problem := r.Problem()
 	hasFailedPackages := s.Last != nil && s.Last.Counts[patchspec.Failed] > 0
-	if w.touched && (problem != "" || !hasFailedPackages) {
+	holds, _ := w.holds().List() // markDrained has reported any error
+	if w.touched && (problem != "" || !hasFailedPackages && failedHold(holds) == nil) {
 		s.Trouble = problem
 	}
 
 	// Later commands check the services that are down.
 	if s.Last != nil {
 		s.Last.Stopped, s.Last.StoppedTime, s.Last.StoppedBy = r.Stopped, r.StoppedTime, r.StoppedBy
-		s.Last.Drained = r.Drained
+		if r.Drained != "" || failedHold(holds) == nil {
+			s.Last.Drained = r.Drained
+		}
 	} else {
 		s.Unchecked = textlist.Union(s.Unchecked, serviceNames(r.Stopped))
 	}
@@ -115,7 +118,7 @@ func (w *worker) storeRebootResult(ctx context.Context) {
 
 	const remedy = "; repair the host, then run fleet patch scan on it to "
 	switch {
-	case problem != "" && s.Open != nil && s.Open.Drained:
+	case problem != "" && r.Drained != "":
 		r.Error = problem + remedy + "return it to service"
 	case problem != "" && w.touched:
 		r.Error = problem + remedy + "clear this failure"

@@ -64,7 +64,7 @@ func TestRebootWithScripts(t *testing.T) {
 // A script that fails before the reboot prevents it. The after script runs if the before script started.
 func TestScriptPreventsReboot(t *testing.T) {
 	t.Parallel()
-	for failing, want := range map[string]string{"health": "health before", "drain": "health before, drain, undrain Failed"} {
+	for failing, want := range map[string]string{"health": "health before", "drain": "health before, drain, undrain Failed, health after"} {
 		synctest.Test(t, func(t *testing.T) {
 			h := newTestHost(t, "ID=other\n")
 			h.write(failing+".fails", "")
@@ -90,7 +90,7 @@ func TestMissedRebootReturnsHostToService(t *testing.T) {
 
 		h.run(next(h.drainForReboot(rebootOrder(h))), "")
 
-		same(t, name+": scripts", h.scriptsRun(), "undrain Failed")
+		same(t, name+": scripts", h.scriptsRun(), "undrain Failed, health after")
 		if s := h.savedState(); s.Open != nil || s.Last != nil || s.Trouble == "" {
 			t.Errorf("%s: got the state %+v, want only trouble", name, s)
 		}
@@ -128,7 +128,7 @@ func TestUnhealthyAfterReboot(t *testing.T) {
 
 		h.sh("rm health.fails")
 		h.scan("")
-		same(t, "scripts of the scan", h.scriptsRun(), "undrain Success, health after")
+		same(t, "scripts of the scan", h.scriptsRun(), "health after, undrain Success, health after")
 		if s := h.savedState(); s.Open != nil || s.Trouble != "" {
 			t.Errorf("got the state %+v, want no open run or trouble", s)
 		}
@@ -144,8 +144,17 @@ func TestRebootKeepsTroubleOfInstallation(t *testing.T) {
 	h.run(h.drainForReboot(rebootOrder(h)), "")
 	same(t, "trouble after the reboot", h.savedState().Trouble, "db is broken")
 
-	h.write("/state/state.json", `{"Open": {"Drained": true, "Failed": true}}`)
-	r, restart := h.run(rebootOrder(h), "")
-	same(t, "reboot of a drained host", restart, false)
-	wantPart(t, r.Problem(), "run fleet patch scan first")
+	// Release 0.6.0 wrote this state.
+	h.write("/state/state.json", `{"Trouble": "drained", "Open": {"Order": {"Command": "c", "After": ["true"]}, "Drained": true, "Failed": true}}`)
+	h.scriptsRun()
+	o := rebootOrder(h)
+	_, restart := h.run(o, "")
+	same(t, "reboot of a drained host", restart, true)
+	o.Boot = "second"
+	r, _ := h.run(o, "")
+
+	same(t, "scripts on a drained host", h.scriptsRun(), "drain, health after")
+	same(t, "problem", r.Problem(), "")
+	wantPart(t, strings.Join(r.Notes, "\n"), "stays out of service for patch command c")
+	same(t, "trouble of a drained host", h.savedState().Trouble, "drained")
 }

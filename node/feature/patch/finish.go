@@ -3,25 +3,18 @@ package patch
 // This file ends an installation, whether it succeeded, failed or was interrupted.
 //
 // The operator's --before script may have drained the host, which means taking it out of service. The
-// --after script must therefore run in every case. Until it succeeds, the installation stays on disk
-// as the open run, w.saved.Open. Run.Failed means that this script is all that is left to do: it
-// failed, or the host was drained again (unhealthy.go). A failure of the installation itself is in
-// Run.Problem.
+// installation stays on disk as the open run, w.saved.Open, until it has tried to reverse that (holds.go).
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"fleet/node/lib/textlist"
-	"fleet/node/spec/patchspec"
-	"fleet/node/system/hookscript"
 )
 
-// finishInstall returns the host to service, even if the run was canceled. cause is why the
-// installation failed, if it did; finishInstall joins its own error to it.
+// finishInstall closes the open run, even if it was canceled, and returns the host to service if it is fit.
+// cause is why the installation failed, if it did; finishInstall joins its own error to it.
 func (w *worker) finishInstall(ctx context.Context, cause error) error {
 	open := w.saved.Open
 	if ctx.Err() != nil && !open.Order.RebootOnly {
@@ -33,15 +26,14 @@ func (w *worker) finishInstall(ctx context.Context, cause error) error {
 
 	w.record(ctx, open)
 	w.recordReboot(open)
-	w.report.Drained = ""
+	w.storeRunResult(open, cause)
 
-	repeatsAfterScript := open.Failed // the first attempt has stored the run's result
-	if !repeatsAfterScript {
-		w.storeRunResult(open, cause)
+	unhealthy := w.endHolds(ctx, open)
+	if unhealthy != nil && w.heldBy == nil {
+		w.saved.keepHealth(&open.Order) // the host has no scripts to drain it again
 	}
-
-	w.runAfterScript(ctx, open)
-	return errors.Join(cause, w.saved.save(w.order.Dir))
+	w.saved.Open = nil
+	return errors.Join(cause, unhealthy, w.saved.save(w.order.Dir))
 }
 
 // repairAfterCancel repairs the package database and scans it, which a canceled run may have skipped.
@@ -51,6 +43,7 @@ func (w *worker) repairAfterCancel(ctx context.Context) {
 
 	w.repairDatabase(ctx)
 	if err := w.scan(ctx); err != nil {
+		w.packagesUnknown = true
 		w.report.Notes = append(w.report.Notes, err.Error())
 	}
 }
@@ -63,33 +56,18 @@ func (w *worker) storeRunResult(open *Run, cause error) {
 		open.Problem = cause.Error()
 	}
 
-	w.saved.keepHealth(&open.Order)
+	w.runProblem = open.Problem
+
+	w.saved.Health = nil // a hold has the script of a run that drains the host
+	if !open.Order.drains() {
+		w.saved.keepHealth(&open.Order)
+	}
 	w.saved.beginProbation(open)
 	if open.Problem != "" {
 		w.saved.Trouble = open.Problem
 		w.saved.Unchecked = textlist.Union(w.saved.Unchecked, open.Services)
 		w.saved.MayVanish = textlist.Union(w.saved.MayVanish, open.MayVanish)
 		w.saved.WatchSeconds = max(w.saved.WatchSeconds, int(open.watchPeriod().Seconds()))
-	}
-}
-
-// runAfterScript closes the open run if its after script succeeds. Otherwise it reports the host
-// as drained.
-func (w *worker) runAfterScript(ctx context.Context, open *Run) {
-	w.afterErr = w.checkAfterScriptRetry(open)
-	if w.afterErr == nil {
-		err := w.scriptRunner().RunAfter(ctx, strings.Join(open.Order.After, "\n"), open.Problem)
-		w.afterErr = w.withoutOutput(hookscript.After, err)
-	}
-	if w.afterErr != nil {
-		// The run stays open, so that the script is tried again.
-		open.Failed = true
-		w.report.Drained = "the --after script failed: " + w.afterErr.Error()
-		if open.Problem != "" {
-			w.report.Drained = open.Problem + "; " + w.report.Drained
-		}
-	} else {
-		w.saved.Open = nil
 	}
 }
 
@@ -111,10 +89,6 @@ func (w *worker) finishOpen(ctx context.Context) error {
 		}
 	}
 
-	if open.Failed {
-		return w.retryAfterScript(ctx, open)
-	}
-
 	// The run was interrupted, and the services may still be starting. Only wait for them here:
 	// reportServicesStillDown checks them.
 	const noWatch = 0
@@ -122,27 +96,4 @@ func (w *worker) finishOpen(ctx context.Context) error {
 		w.note("%v", err)
 	}
 	return w.finishInstall(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))
-}
-
-// retryAfterScript finishes a run that is open only because its after script or its health check failed.
-func (w *worker) retryAfterScript(ctx context.Context, open *Run) error {
-	// A corrected after script replaces the one that failed, but only if the before script is the
-	// same. Otherwise it would not undo this drain.
-	if w.order.Operation == patchspec.Install && len(w.order.After) > 0 && slices.Equal(w.order.Before, open.Order.Before) {
-		open.Order.After = w.order.After
-		open.AfterFrom = w.order.Command
-	}
-
-	// The "after" script may keep the host drained if it is told that the installation failed, so
-	// clear the problem once the host is repaired.
-	down, err := w.servicesLeftDown(ctx, w.saved.recheckPeriod())
-	servicesUp := err == nil && len(down) == 0
-	packagesIntact := open.Order.RebootOnly || (w.found != nil && w.report.Counts[patchspec.Failed] == 0)
-	if servicesUp && packagesIntact {
-		open.Problem = ""
-	}
-	if open.Unhealthy {
-		return w.retryUnhealthyRun(ctx, open)
-	}
-	return w.finishInstall(ctx, nil)
 }

@@ -8,10 +8,10 @@ package patch
 //	2. drain the host with the --before script       drainHost         Run.Ready
 //	3. install the packages                          drainAndInstall   the package changes
 //	4. ask the agent for a reboot, if needed         requestReboot     Run.Restarts
-//	5. wait for services, run the --after script     verifyAndFinish   no open run
+//	5. wait for services, and end the run's hold     verifyAndFinish   no open run
 //
 // To drain a host is to take it out of service, for example out of a load balancer. The --after
-// script reverses that. If it fails, the run stays open with Run.Failed set.
+// script reverses that; see holds.go.
 //
 // When the agent runs the same command again, as it does after a reboot, w.resumed is set, and
 // install continues from the saved progress. Any other command cleans the run up with finishOpen.
@@ -72,17 +72,12 @@ func (w *worker) beginInstall(ctx context.Context) (*Run, error) {
 
 // openRun waits for the leader's permission to leave service, and stores the order as the open run.
 func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, error) {
-	afterFrom, err := w.inheritAfterScript()
-	if err != nil {
-		return nil, err
-	}
-
 	updated, err := w.updatedServices(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	drains := len(w.order.Before) > 0 || len(w.order.After) > 0
+	drains := w.order.drains()
 	open := &Run{
 		Order:     w.order,
 		Began:     now(),
@@ -91,7 +86,6 @@ func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, 
 		Plan:      w.report.Plan,
 		Unmatched: w.report.Unmatched,
 		Drained:   drains,
-		AfterFrom: afterFrom,
 		Updated:   slices.Sorted(maps.Keys(updated)),
 	}
 	open.Watch, err = w.awaitPermit(ctx, drains, serviceTrials(updated))
@@ -106,25 +100,10 @@ func (w *worker) openRun(ctx context.Context, patches []patchspec.Patch) (*Run, 
 	return open, w.saved.save(w.order.Dir)
 }
 
-// inheritAfterScript gives an order without an after script that of an earlier run that is still
-// open, because that run has left the host drained. It returns the command that supplied the
-// script, or "" if nothing was inherited.
-func (w *worker) inheritAfterScript() (command string, _ error) {
-	earlier := w.saved.Open
-	if earlier == nil || len(w.order.After) > 0 {
-		return "", nil
-	}
-	if err := w.checkAfterScriptRetry(earlier); err != nil {
-		return "", fmt.Errorf("an earlier --after script failed: %w", err)
-	}
-	w.order.After = earlier.Order.After
-	return earlier.afterCommand(), nil
-}
-
 // checkAndRepair runs the health check that precedes an installation, and then finishes any
 // interrupted transaction.
 func (w *worker) checkAndRepair(ctx context.Context) error {
-	if err := w.checkHealth(ctx, hookscript.Before, healthBeforeTime); err != nil {
+	if err := w.checkHealthBefore(ctx); err != nil {
 		_, scanErr := w.scanAndPlan(ctx) // the status must show what stays missing
 		return errors.Join(err, scanErr)
 	}
@@ -223,6 +202,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 // finishUnscanned ends a run that failed before it could scan its result, as on a full disk. The report
 // is still that of the plan, so it is corrected from the package database.
 func (w *worker) finishUnscanned(ctx context.Context, open *Run, cause error) error {
+	w.packagesUnknown = open.Ready
 	if !open.Ready || w.found == nil || w.windowsUpdate != nil {
 		return w.finishInstall(ctx, cause)
 	}
@@ -283,14 +263,13 @@ func (w *worker) returnToService(ctx context.Context, open *Run, problem error) 
 	stopped, watchErr := awaitServices(ctx, w.tools, open, watch)
 	w.report.Stopped = stopped
 
-	if err := w.finishInstall(ctx, errors.Join(watchErr, problem)); err != nil {
+	err := w.finishInstall(ctx, errors.Join(watchErr, problem))
+	if open.Problem != "" {
 		return err
 	}
-	if w.report.Problem() != "" {
-		return nil // the report already shows a failure
+	if err == nil && !open.Order.drains() { // otherwise, the health script belongs to the hold
+		err = w.checkHealth(ctx, hookscript.After, serviceStart+watch)
 	}
-
-	err := w.requireHealth(ctx, open, serviceStart+watch)
 	if err != nil && len(w.order.Undo) > 0 {
 		return fmt.Errorf("the earlier versions are installed, but %w", err)
 	}
@@ -312,8 +291,8 @@ func (w *worker) rebootProblem(open *Run) error {
 // the host is ready for its packages to change.
 func (w *worker) drainHost(ctx context.Context, open *Run) error {
 	if !open.Ready {
-		if err := w.runScript(ctx, hookscript.Before, w.order.Before); err != nil {
-			return fmt.Errorf("nothing was installed: the --before script failed: %w", err)
+		if err := w.takeHold(ctx); err != nil {
+			return fmt.Errorf("nothing was installed: %w", err)
 		}
 	}
 	if err := w.rememberInstalledPackages(ctx, open); err != nil {

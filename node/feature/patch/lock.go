@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/filelock"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/pkgtool"
 )
@@ -25,7 +26,7 @@ func holdsLock(dir, command string) bool {
 
 // lockHeld tests the patch lock by taking it for a moment. An error counts as not held.
 func lockHeld(dir string) bool {
-	release, free, err := lock(filepath.Join(dir, lockFile))
+	release, free, err := filelock.Try(filepath.Join(dir, lockFile))
 	if free {
 		release()
 	}
@@ -36,7 +37,7 @@ func lockHeld(dir string) bool {
 func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (release func(), err error) {
 	began := time.Now()
 	for {
-		release, ok, err := lock(filepath.Join(dir, lockFile))
+		release, ok, err := filelock.Try(filepath.Join(dir, lockFile))
 		if err != nil {
 			return nil, err
 		}

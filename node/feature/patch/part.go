@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/pkgshare"
@@ -49,19 +50,28 @@ type Part struct {
 	inventory *inventory.Inventory
 	share     *pkgshare.Agent
 	files     *filestore.Store
+	drains    *drain.Part
 
 	supportWarnings atomic.Pointer[[]fleet.Warning]
 }
 
 // New returns the Part for h. restarts allows a step to reboot the host. root is empty, except in
 // tests, where it is a directory with the host's package manager and its files.
-func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool, root string) *Part {
-	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files}
+func New(h Host, i *inventory.Inventory, files *filestore.Store, drains *drain.Part, restarts bool, root string) *Part {
+	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files, drains: drains}
+	drains.Follow(p.followHolds)
 	p.share = pkgshare.NewAgent(h, newShareServer(pkgtool.Tools{Root: root}))
 
 	i.Add(summary{p, &packageWatch{tools: &pkgtool.Tools{Log: io.Discard, Root: root, MacOS: runtime.GOOS == "darwin"}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
+
+	// No script of an owner runs yet, unless a worker has outlived the last agent. That has done this itself.
+	if s, err := Load(p.dir()); err == nil && !lockHeld(p.dir()) {
+		if err := s.adoptOldRun(context.Background(), drains.Holds); err != nil {
+			h.Log("patch").Warn("failed to record whether the host is in service", "err", err)
+		}
+	}
 	return p
 }
 
@@ -137,7 +147,7 @@ func (p *Part) Run(ctx context.Context) error {
 			log.Warn("failed to read the patch state", "err", err)
 			continue
 		}
-		if s.Open == nil || s.Open.Failed { // only a command repeats a failed after script
+		if s.Open == nil {
 			closed = info.ModTime()
 			continue
 		}
@@ -153,7 +163,11 @@ func (p *Part) Run(ctx context.Context) error {
 // finish completes the open installation in a separate process.
 func (p *Part) finish(ctx context.Context) error {
 	path := filepath.Join(p.dir(), "finish.json")
-	b, err := json.Marshal(Order{Operation: patchspec.Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root})
+	withdrawn, err := p.drains.Withdrawn(ctx, "")
+	if err != nil {
+		return err
+	}
+	b, err := json.Marshal(Order{Operation: patchspec.Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root, Withdrawn: withdrawn})
 	if err != nil {
 		return err
 	}
@@ -178,6 +192,7 @@ func (p *Part) finish(ctx context.Context) error {
 	}
 
 	_, err = process.Run(ctx, spec)
+	p.recoverHolds(ctx)
 	p.refreshInventory()
 	return err
 }

@@ -10,7 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
+	"fleet/node/lib/filelock"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgtool"
 )
@@ -40,10 +42,10 @@ func TestSlowInstallationIsNotRecovered(t *testing.T) {
 		recovers := func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
-			same(t, "Run", (&Part{host: h}).Run(ctx), nil)
+			same(t, "Run", (&Part{host: h, drains: &drain.Part{Holds: holdsBeside(h.dir)}}).Run(ctx), nil)
 			return strings.Contains(h.log.String(), "interrupted patch installation")
 		}
-		release, _, _ := lock(filepath.Join(h.dir, lockFile)) // without naming a holder, like an older worker
+		release, _, _ := filelock.Try(filepath.Join(h.dir, lockFile)) // without naming a holder, like an older worker
 		same(t, "recovers while the worker runs", recovers(), false)
 		release()
 		h.pending = true

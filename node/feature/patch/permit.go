@@ -95,6 +95,7 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 	question := filepath.Join(dir, questionFile)
 	answer := filepath.Join(dir, answerFile)
 	for sleep.For(ctx, permitPoll) {
+		p.drains.Notice() // the worker takes and ends holds by itself
 		if len(pkgtool.ReadSmall(answer)) > 0 {
 			continue // the worker removes it to ask again
 		}

@@ -6,12 +6,22 @@ import (
 	"sync"
 	"testing"
 
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
 )
+
+// askingHost has two voters.
+type askingHost struct {
+	Host
+	client *rpc.Client
+}
+
+func (h askingHost) RPC() *rpc.Client     { return h.client }
+func (askingHost) Voters() []fleet.NodeID { return []fleet.NodeID{"v1", "v2"} }
 
 // A voter that claims to lack the method must not be able to take a host out of service.
 func TestUnknownMethodIsNoPermit(t *testing.T) {
@@ -28,7 +38,7 @@ func TestUnknownMethodIsNoPermit(t *testing.T) {
 	dir := t.TempDir()
 	ctx, stop := context.WithCancel(t.Context())
 	var agent sync.WaitGroup
-	agent.Go(func() { (&Part{host: host}).relayPermits(ctx, dir) })
+	agent.Go(func() { (&Part{host: host, drains: new(drain.Part)}).relayPermits(ctx, dir) })
 	defer agent.Wait()
 	defer stop()
 

@@ -75,7 +75,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 			return failedOutcome(err)
 		}
 	}
-	o.Withdrawn, err = p.withdrawnScripts(ctx, o.Command)
+	o.Withdrawn, err = p.withdrawnScripts(ctx, t.Command)
 	if err != nil {
 		return failedOutcome(err)
 	}
@@ -141,6 +141,23 @@ func (p plugin) orderOf(t *runcmd.Task) (Order, error) {
 	return o, nil
 }
 
+// withdrawnScripts returns Order.Withdrawn for a command.
+func (p plugin) withdrawnScripts(ctx context.Context, command fleet.CommandID) (map[string]string, error) {
+	saved, err := Load(p.dir())
+	if err != nil {
+		return nil, err
+	}
+	if len(saved.Health) == 0 {
+		return p.drains.Withdrawn(ctx, command)
+	}
+
+	withdrawn, err := p.drains.Withdrawn(ctx, command, saved.HealthFrom)
+	if err == nil && saved.HealthFrom == "" { // release 0.4.0 saved the script
+		withdrawn[""] = "its author is not on record"
+	}
+	return withdrawn, err
+}
+
 // writeOrder creates the order file and the state directory for the worker.
 func (p plugin) writeOrder(t *runcmd.Task, o *Order) error {
 	b, err := json.Marshal(o)
@@ -187,6 +204,9 @@ func (p plugin) runWorker(ctx context.Context, t *runcmd.Task, program string, o
 		if err := markKilled(o); err != nil {
 			fmt.Fprintln(t.Stderr, "cannot store the result:", err)
 		}
+	}
+	if !lockHeld(p.dir()) { // the worker has not outlived the agent
+		p.recoverHolds(context.WithoutCancel(ctx))
 	}
 	p.refreshInventory()
 

@@ -75,6 +75,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.report.Product = w.product
 	w.report.ReleaseSuite = f.ReleaseSuite()
 	w.found = f
+	w.packagesUnknown = false
 	w.recordOutsideChanges(f.Packages)
 
 	// Add what the package manager does not know, from the saved state and the order.
@@ -103,7 +104,6 @@ func (w *worker) scan(ctx context.Context) error {
 	w.report.Reboot, w.report.Restart = rebootReasons(w.tools.Path("/"), f)
 	w.markPending()
 	w.report.Merge = unmergedConfigFiles(w.tools.Path("/etc"))
-	w.markDrained()
 	return nil
 }
 
@@ -156,16 +156,6 @@ func (w *worker) noteUncovered() {
 	others := slices.DeleteFunc(w.report.Notes, func(note string) bool { return slices.Contains(w.uncovered, note) })
 	w.uncovered = patchscan.UncoveredNotes(w.report)
 	w.report.Notes = append(others, w.uncovered...)
-}
-
-// markDrained reports a host that its --before script took out of service, and that is not back yet.
-func (w *worker) markDrained() {
-	if open := w.saved.Open; open != nil && open.Drained {
-		w.report.Drained = "the --after script has not succeeded since " + open.Began.Format(time.RFC3339)
-		if w.afterErr != nil {
-			w.report.Drained += ": " + w.afterErr.Error()
-		}
-	}
 }
 
 // markPending marks the packages installed since boot as PendingReboot, if the host needs a reboot.

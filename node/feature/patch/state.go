@@ -58,6 +58,12 @@ type Saved struct {
 	// These describe the services in Last.Stopped. WatchSeconds also applies to Unchecked.
 	WatchSeconds int               `json:"WatchSeconds,omitempty"` // how long one must run to count as recovered
 	UnitFiles    map[string]string `json:"UnitFiles,omitempty"`    // the UnitFileState of each, by name
+
+	wasHeld bool // patching had a failed hold when the state was saved
+
+	// See holds060.go.
+	fromOldRelease bool
+	oldRun         *Run
 }
 
 // Run is an installation in progress.
@@ -66,9 +72,8 @@ type Run struct {
 	Began    time.Time         `json:"Began"`
 	Services []string          `json:"Services,omitempty"` // services that were running beforehand
 	Tried    []patchspec.Patch `json:"Tried,omitempty"`    // the patches to install
-	Drained  bool              `json:"Drained,omitempty"`  // the before script has started, and the after script has not succeeded
+	Drained  bool              `json:"Drained,omitempty"`  // it has a before or after script
 	Ready    bool              `json:"Ready,omitempty"`    // the before script succeeded
-	Failed   bool              `json:"Failed,omitempty"`   // the after script failed
 	Restarts bool              `json:"Restarts,omitempty"` // the packages are installed, and the host is rebooting
 
 	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed; saved across a reboot
@@ -78,13 +83,15 @@ type Run struct {
 	Before    []string        `json:"Before,omitzero"` // the installed packages, until the changes are recorded
 
 	Watch   int    `json:"Watch,omitempty"`   // seconds, if the leader made this host a canary
-	Problem string `json:"Problem,omitempty"` // why the installation failed, once Failed is set
-
-	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
+	Problem string `json:"Problem,omitempty"` // why the installation failed
 
 	MayVanish []string `json:"MayVanish,omitempty"` // those of Services whose unit may cease to exist
 	Updated   []string `json:"Updated,omitempty"`   // the running services whose packages are replaced
-	Unhealthy bool     `json:"Unhealthy,omitempty"` // the health check failed after the after script, so Failed is set again
+
+	// These are only for release 0.6.0; see holds060.go.
+	Failed    bool   `json:"Failed,omitempty"`    // the run has ended, and has left the host drained
+	Unhealthy bool   `json:"Unhealthy,omitempty"` // because its health check failed
+	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
 }
 
 // maxChanges is how many changes a host keeps, unless its last installation made more.
@@ -95,18 +102,19 @@ func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
 // Load reads the patch state in dir. The state is empty if the host has never been scanned.
 func Load(dir string) (*Saved, error) {
-	s := &Saved{Seen: patchscan.FirstSeen{}}
 	b, err := os.ReadFile(statePath(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
+		return &Saved{Seen: patchscan.FirstSeen{}}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the patch state: %w", err)
 	}
-	if err := json.Unmarshal(b, s); err != nil {
+	var stored storedState
+	if err := json.Unmarshal(b, &stored); err != nil {
 		return nil, fmt.Errorf("the patch state is damaged; run fleet doctor on this host: %w", err)
 	}
 
+	s := stored.withoutOldRun()
 	if s.Seen == nil {
 		s.Seen = patchscan.FirstSeen{}
 	}
@@ -120,7 +128,11 @@ func (s *Saved) save(dir string) error {
 		s.Changes = s.Changes[1:]
 	}
 
-	b, err := json.Marshal(s)
+	stored, err := s.withOldRun(holdsBeside(dir))
+	if err != nil {
+		return err
+	}
+	b, err := json.Marshal(stored)
 	if err != nil {
 		return err
 	}

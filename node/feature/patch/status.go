@@ -29,6 +29,7 @@ import (
 // has not shown that it has recovered while any of these is set:
 //
 //   - Saved.Open, an installation that has not finished.
+//   - A failed hold (holds.go).
 //   - Saved.Health, a health script that has not passed yet.
 //   - Saved.Unchecked, the services that ran before a failed installation and are yet to be checked.
 
@@ -104,7 +105,14 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	late, _ := s.lateFailures(ctx, tools)
 	s.adoptLateFailures(late)
 
+	holds, err := p.drains.List()
+	if err != nil {
+		return nil, err
+	}
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
+	for _, h := range holds {
+		resp.Holds = append(resp.Holds, h.Summary())
+	}
 	resp.Waiting, _ = p.host.Pending(req.Command)
 	if waitsForPackageManager(p.dir()) {
 		resp.Waiting = "another program holds the package manager's lock; waiting for up to five minutes"
@@ -117,15 +125,12 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	}
 
 	stallLimit := stallTime
-	switch open := s.Open; {
-	case open != nil && open.Unhealthy:
+	switch open, failed := s.Open, failedHold(holds); {
+	case open == nil && failed != nil:
 		resp.Drained = true
-		resp.Trouble = open.unhealthyReason()
-	case open != nil && open.Failed:
-		resp.Drained = true
-		resp.Trouble = "the --after script failed"
+		resp.Trouble = cmp.Or(s.Trouble, failed.Failure)
 	case open != nil:
-		resp.Drained = open.Drained
+		resp.Drained = open.Drained || failed != nil
 		resp.Trouble = "its " + open.Order.activity() + " has not finished"
 		if open.Order.Timeout != 0 {
 			stallLimit = min(stallLimit, open.Order.Timeout)
@@ -240,7 +245,7 @@ func (w *worker) updateTroubleState(ctx context.Context) {
 
 	// Earlier trouble stays as it is without evidence of a recovery.
 	scanned := w.found != nil
-	checksPending := s.Health != nil || s.Open != nil || s.Unchecked != nil
+	checksPending := s.Health != nil || s.Open != nil || s.Unchecked != nil || w.report.Drained != ""
 	if !scanned || checksPending {
 		return
 	}
@@ -260,7 +265,7 @@ func (w *worker) repeatHealthCheck(ctx context.Context) string {
 		// The remedy comes first, because "fleet status" shows only the start.
 		return "run fleet patch install again, because the last health check cannot be repeated: " + why
 	}
-	if err := w.runScript(ctx, hookscript.Health, w.saved.Health); err != nil {
+	if err := (quietScripts{w}).Run(ctx, hookscript.Health, strings.Join(w.saved.Health, "\n")); err != nil {
 		return "the health check of the last installation still fails: " + err.Error()
 	}
 	return ""

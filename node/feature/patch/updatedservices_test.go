@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/feature/drain"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/patchspec"
@@ -26,12 +27,18 @@ func newUpdatedServiceHost(t *testing.T) serviceHost {
 	return h
 }
 
+// serviceState is the part of rpc.PatchStateResponse that the tests compare.
+type serviceState struct {
+	Drained, ServiceDown bool
+	Trouble, Waiting     string
+}
+
 // leaderSees returns the host's answer when the leader asks whether its cluster may continue.
-func (h serviceHost) leaderSees() rpc.PatchStateResponse {
-	p := &Part{host: &recoveringHost{dir: h.Path("/state")}, root: h.Root}
+func (h serviceHost) leaderSees() serviceState {
+	p := &Part{host: &recoveringHost{dir: h.Path("/state")}, root: h.Root, drains: &drain.Part{Holds: holdsBeside(h.Path("/state"))}}
 	resp, err := p.answerState(h.t.Context(), new(rpc.PatchStateRequest))
 	testcheck.NoError(h.t, err)
-	return *resp
+	return serviceState{Drained: resp.Drained, Trouble: resp.Trouble, Waiting: resp.Waiting, ServiceDown: resp.ServiceDown}
 }
 
 // A canary on which a service is stopped has not tested the service's new version. So a host that
@@ -68,7 +75,7 @@ func TestServiceThatRunsAnUpdatedProgram(t *testing.T) {
 
 	h.setService(dbFailed)
 
-	same(t, "state", h.leaderSees(), rpc.PatchStateResponse{Trouble: dbIsDown, ServiceDown: true})
+	same(t, "state", h.leaderSees(), serviceState{Trouble: dbIsDown, ServiceDown: true})
 }
 
 // An updated service runs whenever it is checked, because systemd restarts it.
@@ -105,16 +112,16 @@ func TestFailureAfterTheWatch(t *testing.T) {
 	h.setService(dbFailed)
 
 	// The cluster must not lose a second member, so the leader learns of it without a scan.
-	same(t, "state before a scan", h.leaderSees(), rpc.PatchStateResponse{Trouble: dbIsDown, ServiceDown: true})
+	same(t, "state before a scan", h.leaderSees(), serviceState{Trouble: dbIsDown, ServiceDown: true})
 
 	scan := h.scan("")
 	same(t, "compliant", scan.Compliant(), false)
 	same(t, "down after", scan.StoppedBy, "update")
-	same(t, "state after a scan", h.leaderSees(), rpc.PatchStateResponse{Trouble: dbIsDown, ServiceDown: true})
+	same(t, "state after a scan", h.leaderSees(), serviceState{Trouble: dbIsDown, ServiceDown: true})
 
 	h.setService(dbRunning)
 	same(t, "compliant once the service is back", h.scan("").Compliant(), true)
-	same(t, "state once the service is back", h.leaderSees(), rpc.PatchStateResponse{})
+	same(t, "state once the service is back", h.leaderSees(), serviceState{})
 }
 
 // The undo of an update does not start the service that the update has killed, so it must not succeed.
@@ -155,7 +162,7 @@ func TestFailuresThatNoUpdateExplains(t *testing.T) {
 
 			h.setService(c.service)
 
-			same(t, "state", h.leaderSees(), rpc.PatchStateResponse{})
+			same(t, "state", h.leaderSees(), serviceState{})
 			same(t, "services that are down", fmt.Sprint(h.scan("").Stopped), "[]")
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/filelock"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/patchscan"
 	"fleet/node/system/pkgmanager"
@@ -113,7 +114,7 @@ func (w *worker) verifyUpdates(open *Run) {
 // markKilled records the host's patch state as unknown after a timeout or cancellation.
 // Windows has no SIGTERM, so the worker is killed before it can record that itself.
 func markKilled(o *Order) error {
-	release, free, err := lock(filepath.Join(o.Dir, lockFile))
+	release, free, err := filelock.Try(filepath.Join(o.Dir, lockFile))
 	if err != nil {
 		return err
 	}

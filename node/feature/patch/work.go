@@ -53,8 +53,12 @@ type worker struct {
 
 	resumed   bool  // this command is continuing after an interruption or reboot
 	touched   bool  // the worker took the host out of service, or found it unhealthy
-	afterErr  error // result of the last run of the after script
 	repairErr error // result of the last call of repairDatabase
+
+	triedHolds      bool   // endHolds has run
+	heldBy          error  // why it has left the host out of service
+	runProblem      string // why the run that this worker has ended failed
+	packagesUnknown bool   // packages may have changed since the last scan
 
 	scriptMessages []string // see withoutOutput
 
@@ -133,7 +137,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, w.runOnMacOS(ctx)
 	}
 
-	w.saved, err = Load(w.order.Dir)
+	w.saved, err = w.loadState(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -176,6 +180,27 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 
 	w.resumeOrFinishOpenRun(ctx)
 
+	restart, err = w.operate(ctx)
+	if !restart && !w.triedHolds && !w.order.Preview && w.saved.Open == nil && ctx.Err() == nil {
+		err = errors.Join(err, w.endHolds(ctx, nil)) // the host may have been repaired since an earlier run failed
+	}
+	return restart, err
+}
+
+// loadState reads the host's patch state. The caller holds the patch lock.
+func (w *worker) loadState(ctx context.Context) (*Saved, error) {
+	s, err := Load(w.order.Dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.adoptOldRun(ctx, w.holds()); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// operate scans or installs. Its results are those of install.
+func (w *worker) operate(ctx context.Context) (restart bool, err error) {
 	if w.order.Operation == patchspec.Install {
 		return w.install(ctx)
 	}

@@ -23,9 +23,7 @@ func (w *worker) finishReport(ctx context.Context, failure error) {
 		return // the lock or the state was unavailable, so nothing can be stored
 	}
 
-	if open := w.saved.Open; open != nil && open.Unhealthy && w.afterErr == nil {
-		r.Drained = open.unhealthyReason()
-	}
+	w.markDrained()
 	if w.order.RebootOnly {
 		w.storeRebootResult(ctx)
 		return

@@ -86,7 +86,7 @@ func (rec *Reconciler) failChange(ctx context.Context, name string, change run, 
 	if !rec.crashHoldsCluster(name, change) {
 		return
 	}
-	if err := rec.storeDrain(name, drain{Failure: reason}); err != nil {
+	if err := rec.storeDrain(name, drainNote{Failure: reason}); err != nil {
 		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 }

@@ -1,9 +1,8 @@
 package statemanager
 
 // An association is a document that hosts apply repeatedly. It can have three scripts, its hooks:
-// "before" takes the host out of service, "after" returns it, and "health" checks it. A "drain" is the
-// host's durable note of a change with hooks that is in progress (Run) or has failed (Failure). Its
-// field Drained is set from the start of the before script until the after script succeeds.
+// "before" takes the host out of service, "after" returns it, and "health" checks it. A drainNote is the
+// host's durable note of a change with hooks that is in progress (Run) or has failed (Failure).
 //
 // The steps are the same for the rollout of a new version and for a scheduled run:
 //
@@ -11,12 +10,11 @@ package statemanager
 //     rollout whose hooks have not passed on this host (passedhooks.go).
 //  2. The host waits for its turn, because the members of a cluster change one at a time.
 //  3. In a rollout, the health script must pass.
-//  4. The host stores a drain in the association's record, and runs the before script.
+//  4. The host stores a note in the association's record, takes a hold, and runs the before script.
 //  5. The runner applies the document.
-//  6. The after script runs, whatever has happened since step 4. Then the health script must pass.
-//  7. If it does not, the host may be drained again (drainagain.go).
+//  6. The host tries to end the hold, with the after and health scripts (holds.go).
 //
-// The drain stays in the record until all of that has succeeded, and keeps the other members of the
+// The note stays in the record until all of that has succeeded, and keeps the other members of the
 // cluster waiting. A later run that finds nothing to change therefore still repeats step 6.
 
 import (
@@ -28,6 +26,7 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
 	"fleet/node/lib/mask"
 	"fleet/node/spec/association"
@@ -35,20 +34,10 @@ import (
 	"fleet/node/system/pkgtool"
 )
 
-// How long the health script may take to pass, as in patching.
-const (
-	healthBeforeTime = 3 * hookscript.HealthRetry
-	healthAfterTime  = 90 * time.Second
-)
+// healthAfterTime is how long the health script may take to pass after a change, as in patching.
+const healthAfterTime = 90 * time.Second
 
-// hookRunner is the interface of hookscript.Runner.
-type hookRunner interface {
-	Run(ctx context.Context, name, script string, env ...string) error
-	RunAfter(ctx context.Context, script, problem string) error
-	AwaitHealth(ctx context.Context, script, phase string, timeout time.Duration) error
-}
-
-func (f files) hookRunner(output io.Writer, secrets *mask.Set) hookRunner {
+func (f files) hookRunner(output io.Writer, secrets *mask.Set) drain.Scripts {
 	return hookscript.Runner{Tools: &pkgtool.Tools{Log: output, Windows: pkgtool.ThisWindows()}, Dir: f.dir, Secrets: secrets}
 }
 
@@ -59,7 +48,9 @@ type hookedRun struct {
 	run        run
 	hooks      association.Hooks
 	output     io.Writer
-	scripts    hookRunner
+	scripts    drain.Scripts
+
+	beforeFailed bool // so the document has changed nothing
 }
 
 // hooksFor returns the hooks of a run, or nil if its association has none.
@@ -84,17 +75,18 @@ func (h *hookedRun) Before(ctx context.Context) error {
 	}
 
 	// Require health only if there is reason to expect it. The change itself may be what makes the host
-	// healthy: if it is the first one, follows a failure, or is a scheduled run that corrects drift.
+	// healthy: if it is the first one, follows a failure, finds the host out of service, or is a scheduled run that
+	// corrects drift.
 	earlier := k.drainOf(h.name)
-	shouldBeHealthy := h.run.Rollout && earlier.Failure == "" && k.hasSucceeded(h.name)
+	shouldBeHealthy := h.run.Rollout && earlier.Failure == "" && k.hasSucceeded(h.name) && !k.holds.Any()
 	if shouldBeHealthy {
-		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.Before, healthBeforeTime); err != nil {
+		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.Before, drain.QuickCheck); err != nil {
 			return h.refuseChange(ctx, earlier, err)
 		}
 	}
 
-	// The drain must be durable first, or a crash could leave the host out of service unnoticed.
-	begun := drain{
+	// The note must be durable first, so that the next agent ends the hold after a crash.
+	begun := drainNote{
 		Run:          h.run.CommandId,
 		After:        h.hooks.After,
 		Drained:      earlier.Drained || h.hooks.Drains(),
@@ -105,17 +97,20 @@ func (h *hookedRun) Before(ctx context.Context) error {
 		undoErr := k.storeDrain(h.name, earlier) // the change will not start
 		return errors.Join(err, undoErr)
 	}
-	if err := h.scripts.Run(ctx, hookscript.Before, h.hooks.Before); err != nil {
-		return fmt.Errorf("the --before script failed: %w", err)
+	if !h.hooks.Drains() {
+		return nil
 	}
-	return nil
+
+	err := k.holds.Take(ctx, *newHold(h.name, h.run.CommandId, h.hooks), h.scripts)
+	h.beforeFailed = err != nil
+	return err
 }
 
 // refuseChange records that the health script failed before a change, and returns the run's error.
 //
 // The change may be meant to repair this host. But the script may also be protecting the rest of its
 // cluster, so only the script's author can allow that.
-func (h *hookedRun) refuseChange(ctx context.Context, d drain, cause error) error {
+func (h *hookedRun) refuseChange(ctx context.Context, d drainNote, cause error) error {
 	const remedy = "to repair this host, make it pass when FLEET_PATCH_PHASE=before"
 	err := fmt.Errorf("the health check failed before the change (%s): %w", remedy, cause)
 	if ctx.Err() != nil {
@@ -133,7 +128,7 @@ func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
 
 	d := k.drainOf(h.name)
 	beganChange := d.Run == h.run.CommandId
-	hasDrain := d != drain{}
+	hasDrain := d != drainNote{}
 	mayHaveRecovered := hasDrain && o.State == fleet.Success // from the failure of an earlier run
 	if !beganChange && !mayHaveRecovered {
 		return nil
@@ -153,7 +148,7 @@ func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx) // the agent is stopping, so the drain stays for the next one
 	}
-	if passed := left == (drain{}); passed {
+	if passed := left == (drainNote{}); passed {
 		h.notePassed()
 	}
 	return errors.Join(err, k.storeDrain(h.name, left))
@@ -161,48 +156,27 @@ func (h *hookedRun) After(ctx context.Context, o runcmd.Outcome) error {
 
 // restore runs the after and health scripts, and returns what is left of a drain. problem is why the
 // change failed, or "". The error is that of a script.
-func (h *hookedRun) restore(ctx context.Context, d drain, problem string) (left drain, _ error) {
+func (h *hookedRun) restore(ctx context.Context, d drainNote, problem string) (left drainNote, _ error) {
 	if d.Unhealthy && !d.Drained {
 		// Nothing was restarted, and a long wait would delay the rollout of a fix.
-		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, healthBeforeTime); err != nil {
+		if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, drain.QuickCheck); err != nil {
 			return d, fmt.Errorf("the health check still fails: %w", err)
 		}
-		return drain{}, nil
+		return drainNote{}, nil
 	}
 
-	if d.DrainedAgain && problem != "" {
-		return drainedAgain(problem), nil // the run has failed, so it cannot have repaired the host
-	}
 	if d.Drained {
-		if err := h.undrain(ctx, problem); err != nil {
-			stillDrained := drain{Drained: true, DrainedAgain: d.DrainedAgain, Failure: cmp.Or(problem, err.Error())}
-			return stillDrained, fmt.Errorf("%s%w", fleet.ReasonDrained, err)
-		}
+		return h.endHold(ctx, d, problem)
 	}
 	if problem != "" {
-		return drain{Failure: problem}, nil
+		return drainNote{Failure: problem}, nil
 	}
 
 	if err := h.scripts.AwaitHealth(ctx, h.hooks.Health, hookscript.After, healthAfterTime); err != nil {
 		err = fmt.Errorf("the health check failed after the change: %w", err)
-		if h.mayDrainAgain(d) && ctx.Err() == nil { // an interrupted check says nothing about the host
-			return h.drainAgain(ctx, err)
-		}
-		return drain{Failure: err.Error()}, err
+		return drainNote{Failure: err.Error()}, err
 	}
-	return drain{}, nil
-}
-
-var errNoAfterScript = errors.New("this version has no --after script; put the association again with one")
-
-func (h *hookedRun) undrain(ctx context.Context, problem string) error {
-	if !h.hooks.Drains() { // another version has drained the host
-		return errNoAfterScript
-	}
-	if err := h.scripts.RunAfter(ctx, h.hooks.After, problem); err != nil {
-		return fmt.Errorf("the --after script failed: %w", err)
-	}
-	return nil
+	return drainNote{}, nil
 }
 
 // hasSucceeded reports whether any recorded run of an association has succeeded on this host.

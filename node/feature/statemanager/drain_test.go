@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
 	"fleet/node/lib/hosttemplate"
 	"fleet/node/lib/testcheck"
@@ -200,18 +201,49 @@ func TestDrainsDoNotOverlapAcrossARestart(t *testing.T) {
 	})
 }
 
-func TestAfterScriptRunsAfterACrash(t *testing.T) {
-	inWorld(t, func(w *world) {
-		testcheck.NoError(w.t, w.begin("app", run{AssociationRun: fleet.AssociationRun{CommandId: "lost", Rollout: true, Started: 1}}))
-		w.stop()
-		testcheck.NoError(w.t, w.storeDrain("app", drain{Run: "lost", After: "ok", Drained: true}))
-		w.start()
-		time.Sleep(10 * abandonedPoll)
+// The agent has died during a change, whose run cannot continue.
+func TestHoldAfterACrash(t *testing.T) {
+	for name, c := range map[string]struct {
+		rollout bool
+		scripts []string
+	}{
+		"a scheduled run returns the host": {scripts: []string{"after the change was interrupted"}},
+		"a rollout keeps it out":           {rollout: true},
+	} {
+		inWorld(t, func(w *world) {
+			lost := run{AssociationRun: fleet.AssociationRun{CommandId: "lost", Rollout: c.rollout, Started: 1, Ended: 2}}
+			testcheck.NoError(w.t, w.store("app", lost))
+			w.stop()
+			testcheck.NoError(w.t, w.storeDrain("app", drainNote{Run: "lost", Drained: true}))
+			testcheck.NoError(w.t, w.holds.Adopt(w.t.Context(), *newHold("app", "lost", workingHooks)))
+			w.start()
+			time.Sleep(10 * abandonedPoll)
 
-		w.expectStarted("after the restart", "after the change was interrupted")
-		if d := w.drainOf("app"); d.Drained || d.Failure == "" {
-			w.t.Errorf("got %+v", d)
+			w.expectStarted(name, c.scripts...)
+			if d := w.drainOf("app"); d.Drained != c.rollout || w.holds.Any() != c.rollout || d.Failure == "" {
+				w.t.Errorf("%s: got %+v", name, d)
+			}
+		})
+	}
+}
+
+// Release 0.6.0 has left the host drained. The association takes a hold, until a person releases the host.
+func TestDrainOfPreviousReleaseBecomesAHold(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.assign(w.hooked("app", "1 in sync", workingHooks))
+		w.stop()
+		w.records["app"].HasHolds = false
+		testcheck.NoError(w.t, w.storeDrain("app", drainNote{Drained: true, DrainedAgain: true, Failure: "sick"}))
+
+		w.start()
+
+		hold, err := w.holdOf("app")
+		if err != nil || hold == nil || !hold.Sick || hold.After.Text != workingHooks.After {
+			w.t.Fatalf("got %+v and %v, want a sick hold with the association's scripts", hold, err)
 		}
+		testcheck.NoError(w.t, w.holds.Forget(w.t.Context(), func(*drain.Hold) bool { return true }))
+		w.followHolds(w.t.Context())
+		w.expectDrain(fleet.SyncInSync, "", "free")
 	})
 }
 
@@ -262,13 +294,13 @@ func TestRolloutDrainsUnhealthyHostAgain(t *testing.T) {
 			t.Errorf("the rollout returned %v, want a failed health check", err)
 		}
 		w.expectStarted("the rollout, and going back without a recovery",
-			"health", "before", "after", "health", "before", "after", "health", "before")
+			"health", "before", "after", "health", "before", "health", "after", "health", "before")
 		w.expectDrain(fleet.SyncFailed, "still drained", "held")
 
 		w.stop()
 		w.start()
 		w.assign(w.hooked("app", "3", workingHooks))
-		w.expectStarted("a version that repairs the host", "before", "3", "after", "health")
+		w.expectStarted("a version that repairs the host", "before", "3", "health", "after", "health")
 		w.expectDrain(fleet.SyncInSync, "", "free")
 	})
 }

@@ -3,14 +3,13 @@ package statemanager
 // An association is a document that a host applies repeatedly. It can have scripts, called hooks:
 // "before" takes the host out of service for a change, and "after" returns it. drain.go runs them.
 //
-// The host stores a note of each such change, called a drain, until the change and its hooks have
-// succeeded. This file stores the drains, and reports them to the leader, which keeps the other hosts
+// The host stores a note of each such change, until the change and its hooks have
+// succeeded. This file stores the notes, and reports them to the leader, which keeps the other hosts
 // of the cluster waiting. It also returns the host to service if a crash has interrupted a change.
 
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"time"
@@ -25,39 +24,39 @@ import (
 // abandonedPoll is how often finishAbandoned checks whether an interrupted run is still pending.
 const abandonedPoll = 30 * time.Second
 
-// A drain is a change with hooks that is in progress or has failed. The zero value means that the
+// A drainNote is a change with hooks that is in progress or has failed. The zero value means that the
 // host is in service.
-type drain struct {
+type drainNote struct {
 	// These are set while the change is in progress.
 	Run   fleet.CommandID `msgpack:"r,omitempty"`
-	After string          `msgpack:"a,omitempty"` // the script to run if the change is interrupted
+	After string          `msgpack:"a,omitempty"` // only for release 0.6.0, which runs it if the change is interrupted
 
-	Drained bool   `msgpack:"d,omitempty"` // the before script has started, and the after script has not succeeded
+	Drained bool   `msgpack:"d,omitempty"` // the change has a hold that is in progress or has failed
 	Failure string `msgpack:"f,omitempty"` // why the change or a script failed
 
 	// Unhealthy means that the health script refused a change. The host then cannot be in sync until
 	// the script passes. Unlike Failure, it does not exempt the next change from that script.
 	Unhealthy bool `msgpack:"u,omitempty"`
 
-	// These allow a failed health script to drain the host again; see drainagain.go.
+	// These allow a failed health script to keep the hold; see holds.go.
 	WasHealthy   bool `msgpack:"h,omitempty"` // the script passed just before the change in progress
-	DrainedAgain bool `msgpack:"g,omitempty"` // it has drained the host, and has not passed since
+	DrainedAgain bool `msgpack:"g,omitempty"` // the hold has stayed after an earlier run
 }
 
-func (d *drain) inProgress() bool { return d != nil && d.Run != "" }
+func (d *drainNote) inProgress() bool { return d != nil && d.Run != "" }
 
-func (rec *Reconciler) drainOf(name string) drain {
+func (rec *Reconciler) drainOf(name string) drainNote {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 	if r := rec.records[name]; r != nil && r.Drain != nil {
 		return *r.Drain
 	}
-	return drain{}
+	return drainNote{}
 }
 
 // storeDrain replaces the drain of an association, in memory and on disk. The association must have
 // a run or drain in progress, because otherwise its entry in rec.records could have been deleted.
-func (rec *Reconciler) storeDrain(name string, d drain) error {
+func (rec *Reconciler) storeDrain(name string, d drainNote) error {
 	d.Failure = clean(d.Failure, maxReason)
 	rec.disk.RLock()
 	defer rec.disk.RUnlock()
@@ -65,7 +64,7 @@ func (rec *Reconciler) storeDrain(name string, d drain) error {
 	rec.mu.Lock()
 	r := rec.records[name]
 	r.Drain = nil
-	if d != (drain{}) {
+	if d != (drainNote{}) {
 		r.Drain = &d
 	}
 	if d.Failure != "" {
@@ -80,20 +79,24 @@ func (rec *Reconciler) storeDrain(name string, d drain) error {
 	return nil
 }
 
-// drainState tells the leader whether associations keep this host out of service.
+// drainState tells the leader whether the host is changing or out of service, other than for patching.
 func (rec *Reconciler) drainState(ctx context.Context, _ *rpc.Empty) (*rpc.DrainStateResponse, error) {
 	rec.failCrashedChanges(ctx)
 
+	resp := &rpc.DrainStateResponse{Changing: rec.holds.Changing()}
 	rec.mu.Lock()
-	defer rec.mu.Unlock()
-
-	resp := &rpc.DrainStateResponse{Changing: rec.turnHolderLocked() != ""}
+	resp.Changing = resp.Changing || rec.turnHolderLocked() != ""
 	for _, name := range slices.Sorted(maps.Keys(rec.records)) {
 		if d := rec.records[name].Drain; d != nil && d.Failure != "" {
 			resp.Failures = append(resp.Failures, rpc.DrainFailure{Association: name, Reason: d.Failure, Drained: d.Drained})
 		}
 	}
-	return resp, nil
+	rec.mu.Unlock()
+
+	// The holds come last, because a turn can end as soon as its hold is stored.
+	var err error
+	resp.Holds, err = rec.holds.Summaries()
+	return resp, err
 }
 
 // settleWithoutHooks returns the final outcome of a run. It handles the case that a change failed,
@@ -110,7 +113,7 @@ func (rec *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.
 		return runcmd.Outcome{State: fleet.Failed, Reason: fleet.ReasonDrained + errNoAfterScript.Error()}
 	}
 
-	if err := rec.storeDrain(name, drain{}); err != nil {
+	if err := rec.storeDrain(name, drainNote{}); err != nil {
 		rec.log.Warn("failed to record association run", "association", name, "err", err)
 	}
 	return o
@@ -119,8 +122,8 @@ func (rec *Reconciler) settleWithoutHooks(name string, o runcmd.Outcome) runcmd.
 // finishAbandoned is called at startup, and looks for a change that was in progress when the
 // previous agent stopped. There is at most one, because associations take turns on a host.
 //
-// The change's run may resume, as after a reboot, and then runs the after script itself. If the run
-// is gone and its drain is unchanged, finishAbandoned runs that script instead.
+// The change's run may resume, as after a reboot, and then ends its hold itself. If the run
+// is gone and its note is unchanged, finishAbandoned does that instead.
 func (rec *Reconciler) finishAbandoned(ctx context.Context) {
 	rec.mu.Lock()
 	name := rec.turnHolderLocked()
@@ -150,16 +153,9 @@ func (rec *Reconciler) finishAbandoned(ctx context.Context) {
 	}
 }
 
-// finishInterrupted runs the after script of d, and records the change as failed.
-func (rec *Reconciler) finishInterrupted(ctx context.Context, name string, d drain) {
-	failed := drain{Failure: "the change was interrupted"}
-	if d.DrainedAgain {
-		failed = drainedAgain(failed.Failure) // only a run that checks its health may return the host to service
-	} else if err := rec.hookRunner(io.Discard, nil).RunAfter(ctx, d.After, failed.Failure); err != nil {
-		// The error quotes the script, and the secrets of its run are no longer known. The next run repeats it.
-		rec.log.Warn("the --after script of an interrupted change failed", "association", name)
-		failed.Drained = true
-	}
+// finishInterrupted records the change of d as failed.
+func (rec *Reconciler) finishInterrupted(ctx context.Context, name string, d drainNote) {
+	failed := rec.endInterruptedHold(ctx, name, d)
 	if ctx.Err() != nil {
 		return // the next agent tries again
 	}

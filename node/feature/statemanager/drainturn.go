@@ -2,15 +2,15 @@ package statemanager
 
 // A run with hooks needs two turns before it takes the host out of service:
 //
-//   - On the host, one association changes at a time. Otherwise the after script of one could return
-//     the host to service in the middle of another's change.
+//   - On the host, one association changes at a time. Otherwise the health script of one could
+//     judge the host in the middle of another's change.
 //   - In its cluster, one host changes at a time. The leader decides that; see package downtime.
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	turnRetry     = 2 * time.Second
-	turnHedgeTime = 5 * time.Second
+	turnRetry = 2 * time.Second
 
 	// brokenTime is how long a run waits for a member that has failed, or for a leader. It is short,
 	// because a member that has failed a rollout goes back only after that rollout has ended.
@@ -32,7 +31,7 @@ func (rec *Reconciler) awaitTurn(ctx context.Context, name string, r run) error 
 	began := time.Now()
 	lastIntact := began // when the cluster was last only busy
 	for {
-		resp := rec.requestTurn(ctx, name)
+		resp := rec.requestTurn(ctx, name, r)
 		if reason := rec.whyObsolete(ctx, name, r); reason != "" {
 			return fleet.Errorf(fleet.Unavailable, "%s", reason)
 		}
@@ -47,44 +46,18 @@ func (rec *Reconciler) awaitTurn(ctx context.Context, name string, r run) error 
 		if time.Since(lastIntact) > brokenTime || time.Since(began) > association.TurnTime {
 			return fleet.Errorf(fleet.Unavailable, "gave up waiting for %s", resp.Wait)
 		}
-
-		// Two hosts that ask at the same moment can both be refused, so they must not stay in step.
-		if !sleep.For(ctx, turnRetry+rand.N(turnRetry)) {
+		if !drain.PauseBeforeRetry(ctx) {
 			return context.Cause(ctx)
 		}
 	}
 }
 
 // requestTurn makes one attempt to get both turns.
-func (rec *Reconciler) requestTurn(ctx context.Context, name string) rpc.DrainBeginResponse {
+func (rec *Reconciler) requestTurn(ctx context.Context, name string, r run) rpc.DrainBeginResponse {
 	if other := rec.reserveHost(name); other != "" {
 		return rpc.DrainBeginResponse{Wait: "association " + other + ", which is changing this host"}
 	}
-	certainlyDrained := rec.drainOf(name).Drained && !rec.hasForgotten(name)
-	if certainlyDrained {
-		return rpc.DrainBeginResponse{} // the change takes nothing more from the cluster
-	}
-
-	resp, err := rec.askLeader(ctx, name)
-	if err != nil {
-		return rpc.DrainBeginResponse{Wait: "the leader: " + err.Error(), Broken: true}
-	}
-	return *resp
-}
-
-func (rec *Reconciler) askLeader(ctx context.Context, name string) (*rpc.DrainBeginResponse, error) {
-	req := &rpc.DrainBeginRequest{Association: name}
-	resp, askErr := rpc.CallAnyVoter(ctx, rpc.MethodDrainBegin, rec.host.RPC(), rec.host.Voters(), turnHedgeTime, req)
-
-	// A host outside any cluster keeps correcting drift without a quorum. Reading its labels even
-	// when the leader has answered stores the copy that it then needs.
-	const scheduled = true
-	own, err := rec.OwnRecord(ctx, scheduled)
-	standsAlone := err == nil && own.Labels[fleet.ClusterLabel] == ""
-	if askErr != nil && standsAlone {
-		return new(rpc.DrainBeginResponse), nil
-	}
-	return resp, askErr
+	return rec.holds.RequestTurn(ctx, &rpc.DrainBeginRequest{Association: name, Command: r.CommandId})
 }
 
 // whyObsolete returns why a run that has been waiting must no longer start, or "".

@@ -72,7 +72,7 @@ func (f files) lostRecords(loaded map[string]*record) (map[string]bool, error) {
 func (rec *Reconciler) recordLocked(name string) *record {
 	if rec.records[name] == nil {
 		file := recordFile(name)
-		rec.records[name] = &record{Format: recordFormat, Name: name, Forgotten: rec.lostRecords[file]}
+		rec.records[name] = &record{Format: recordFormat, Name: name, HasHolds: true, Forgotten: rec.lostRecords[file]}
 		delete(rec.lostRecords, file)
 	}
 	return rec.records[name]
@@ -106,7 +106,7 @@ func (rec *Reconciler) assumeDrain(name string, hooks association.Hooks) {
 	rec.mu.Lock()
 	defer rec.mu.Unlock()
 	if r := rec.records[name]; r.forgotten() && r.Drain == nil {
-		r.Drain = &drain{Drained: hooks.Drains(), Failure: "the host lost its record of whether it is in service"}
+		r.Drain = &drainNote{Drained: hooks.Drains(), Failure: "the host lost its record of whether it is in service"}
 	}
 }
 

@@ -22,6 +22,9 @@ import (
 // slotRenewal is how often a host repeats its request for a slot, at most.
 const slotRenewal = 2 * time.Second
 
+// slotHedgeTime is how long a host waits for one voter before it asks another.
+const slotHedgeTime = 5 * time.Second
+
 // A backSlot is this host's permission to go back to the active revision of an association.
 type backSlot struct {
 	held    bool
@@ -123,7 +126,7 @@ func (rec *Reconciler) dueSlotRequests() (requests []rpc.GoBackRequest, anyLeft 
 
 // requestSlot sends one request, and stores the answer. A slot that is not returned expires.
 func (rec *Reconciler) requestSlot(ctx context.Context, req *rpc.GoBackRequest) {
-	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGoBack, rec.host.RPC(), rec.host.Voters(), turnHedgeTime, req)
+	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGoBack, rec.host.RPC(), rec.host.Voters(), slotHedgeTime, req)
 	if req.Done {
 		return
 	}

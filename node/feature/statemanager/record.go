@@ -34,8 +34,11 @@ type record struct {
 	Earlier []fleet.AssociationRun `msgpack:"e,omitempty"`
 	Began   fleet.Instant          `msgpack:"b,omitempty"` // the start of the first run; 0 if that is unknown
 
-	Lost  *lostRun `msgpack:"l,omitempty"`
-	Drain *drain   `msgpack:"d,omitempty"`
+	Lost  *lostRun   `msgpack:"l,omitempty"`
+	Drain *drainNote `msgpack:"d,omitempty"`
+
+	// HasHolds is set unless release 0.6.0 wrote the record last; see holds060.go.
+	HasHolds bool `msgpack:"o,omitempty"`
 
 	Kept *keptLabels `msgpack:"k,omitempty"`
 

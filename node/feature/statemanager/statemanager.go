@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -66,10 +67,11 @@ type Reconciler struct {
 	host      Host
 	inventory Inventory
 	files     files
+	holds     *drain.Part
 	log       *slog.Logger
 	boot      string // the operating system's ID of the current boot
 
-	hookRunner func(output io.Writer, secrets *mask.Set) hookRunner
+	hookRunner func(output io.Writer, secrets *mask.Set) drain.Scripts
 
 	// crashedServices is service.Client.CrashedAfter. It is nil without WatchServices.
 	crashedServices func(ctx context.Context, began, ended time.Duration) ([]string, error)
@@ -111,10 +113,11 @@ type Reconciler struct {
 }
 
 // New returns a host's Reconciler, with its stored state loaded.
-func New(host Host, inv Inventory) *Reconciler {
+func New(host Host, inv Inventory, holds *drain.Part) *Reconciler {
 	rec := &Reconciler{
 		host:      host,
 		inventory: inv,
+		holds:     holds,
 		files:     files{host.File(dirName)},
 		log:       host.Log("associations"),
 
@@ -135,6 +138,12 @@ func New(host Host, inv Inventory) *Reconciler {
 
 	rec.loadStoredState()
 	inv.Add(collector{rec})
+
+	holds.Follow(rec.followHolds)
+	holds.OwnRecord = func(ctx context.Context) (*rpc.OwnRecord, error) {
+		const copySuffices = true
+		return rec.OwnRecord(ctx, copySuffices)
+	}
 	return rec
 }
 
@@ -159,6 +168,10 @@ func (rec *Reconciler) loadStoredState() {
 		if last := r.last(); last != nil && last.isOpen() {
 			rec.handleInterruptedRun(name, last)
 		}
+	}
+
+	if err := rec.adoptOldDrains(context.Background(), list); err != nil {
+		rec.log.Warn("failed to record whether the host is in service", "err", err)
 	}
 
 	rec.freezes = rec.files.freezes(list)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/fleet"
 	"fleet/node/spec/inventoryspec"
 )
@@ -56,7 +57,11 @@ func (rec *Reconciler) Release(ctx context.Context, name string) runcmd.Outcome 
 	if rec.drainOf(name).Failure == "" {
 		return runcmd.Outcome{State: fleet.Success, Reason: "was not drained"}
 	}
-	if err := rec.storeDrain(name, drain{}); err != nil {
+	err := rec.holds.Forget(ctx, func(h *drain.Hold) bool { return isHoldOf(name, h) })
+	if err == nil {
+		err = rec.storeDrain(name, drainNote{})
+	}
+	if err != nil {
 		return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
 	}
 	return runcmd.Outcome{State: fleet.Success, Reason: "released"}

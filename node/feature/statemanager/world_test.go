@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -132,8 +133,8 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 }
 
 func (w *world) start() {
-	w.Reconciler = New(w, w)
-	w.hookRunner = func(io.Writer, *mask.Set) hookRunner { return fakeScripts{w} }
+	w.Reconciler = New(w, w, drain.New(w))
+	w.hookRunner = func(io.Writer, *mask.Set) drain.Scripts { return fakeScripts{w} }
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error)
 	go func() { ended <- w.Run(ctx) }()
@@ -261,4 +262,9 @@ func (*world) Pending(fleet.CommandID) (waiting string, pending bool) { return "
 
 func (w *world) FleetTime() (time.Time, bool) {
 	return time.Now().Add(time.Duration(w.leap.Load())), true
+}
+
+func (w *world) Running(command fleet.CommandID) bool {
+	_, pending := w.Pending(command)
+	return pending
 }

@@ -1,8 +1,12 @@
 package rpc
 
-// DrainBeginRequest asks the leader whether the caller may leave service to apply an association.
+import "fleet/node/fleet"
+
+// DrainBeginRequest asks the leader whether the caller may leave service, for an association or a command.
 type DrainBeginRequest struct {
-	Association string `msgpack:"a"`
+	Association string          `msgpack:"a"`
+	Command     fleet.CommandID `msgpack:"c,omitempty"` // or the ID of a run that the host started
+	Reboot      bool            `msgpack:"r,omitempty"` // a step of the command has asked for a reboot
 }
 
 // DrainBeginResponse permits the change, unless Wait is set.
@@ -15,6 +19,12 @@ type DrainBeginResponse struct {
 type DrainStateResponse struct {
 	Changing bool           `msgpack:"c,omitempty"` // it is asking for its turn, or using it
 	Failures []DrainFailure `msgpack:"f,omitempty"`
+	Holds    []fleet.Hold   `msgpack:"h,omitempty"`
+}
+
+// HoldsReport tells the leader who keeps the caller out of service.
+type HoldsReport struct {
+	Holds []fleet.Hold `msgpack:"h,omitempty"`
 }
 
 // DrainFailure is a change by an association from which a host has not recovered.

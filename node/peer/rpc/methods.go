@@ -95,7 +95,10 @@ var (
 	// A host asks voters which other hosts the templates of a command list.
 	MethodHostGroups = unary[HostGroupsRequest, HostGroupsResponse]("HostGroups", fromAgents, generalQuota, 1<<10, 256<<10, 4, 5*time.Second)
 
-	// A host asks the leader before an association drains it, and the leader queries it until it is back.
+	// A host tells the leader who keeps it out of service, whenever that changes.
+	MethodReportHolds = unary[HoldsReport, Empty]("ReportHolds", fromAgents, holdQuota, 16<<10, 1<<10, 2, 15*time.Second)
+
+	// A host asks the leader before it drains or reboots, and the leader queries it until it is back.
 	MethodDrainBegin = unary[DrainBeginRequest, DrainBeginResponse]("DrainBegin", fromAgents, permitQuota, 1<<10, 4<<10, 2, 15*time.Second)
 	MethodGoBack     = unary[GoBackRequest, GoBackResponse]("GoBack", fromAgents, permitQuota, 1<<10, 4<<10, 2, 5*time.Second)
 	MethodDrainState = unary[Empty, DrainStateResponse]("DrainState", fromQuorum, unmetered, 1<<10, 256<<10, 16, 5*time.Second)

@@ -18,6 +18,8 @@ type PatchStateResponse struct {
 	Waiting string `msgpack:"w,omitempty"` // what it is waiting for
 
 	ServiceDown bool `msgpack:"x,omitempty"` // a service has been down since the installation
+
+	Holds []fleet.Hold `msgpack:"h,omitempty"` // of all owners
 }
 
 // PatchBeginRequest asks the leader whether the caller may leave service and install its plan.

@@ -32,6 +32,9 @@ var (
 	// A permit can write a log entry too, but a waiting host asks every two seconds.
 	permitQuota = Quota{"patch permits", quota.Rate{PerSecond: 1, Burst: 20}}
 
+	// A report of holds can write a log entry too, and each change with drain scripts causes two or three.
+	holdQuota = Quota{"holds", quota.Rate{PerSecond: 0.2, Burst: 30}}
+
 	// A search reads all advisories of a release. A host needs one for each patch step, and
 	// retries for 18 seconds.
 	searchQuota = Quota{"advisory searches", quota.Rate{PerSecond: 0.2, Burst: 20}}

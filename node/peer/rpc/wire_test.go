@@ -40,6 +40,7 @@ func samples() []any {
 		Clones: []string{"10.0.0.1", "10.0.0.2"}, Program: sum, Reverse: true, Dial: 1, Keys: 3, Starts: 7, Associations: true}
 	report := ReportRequest{Result: []byte("result"), Detail: []byte("detail")}
 	const command = "01234567-89ab-cdef-0123-456789abcdef"
+	holds := []fleet.Hold{{Kind: fleet.HoldByPerson, Owner: "ada", Since: 1, Reason: "new disk", Failed: true}}
 	return []any{
 		&Empty{},
 		&HeartbeatRequest{Nonce: [16]byte{1}, Version: "1.2.3", TrustVersion: 4, ViewIndex: 99, Boot: "b1",
@@ -205,6 +206,10 @@ func samples() []any {
 		&GoBackRequest{Association: "app", Holding: true, Done: true},
 		&GoBackResponse{Wait: "wait", PauseSeconds: 5},
 		&DrainStateResponse{Changing: true, Failures: []DrainFailure{{Association: "app", Reason: "reason", Drained: true}}},
+		&DrainBeginRequest{Command: command, Reboot: true},
+		&DrainStateResponse{Holds: holds},
+		&PatchStateResponse{Holds: holds},
+		&HoldsReport{Holds: holds},
 		&HostGroupsRequest{Command: command},
 		&HostGroupsResponse{Groups: []hosttemplate.Group{
 			{Selector: hosttemplate.Selector{"role=app"}, Members: []hosttemplate.Member{{Name: "app1", Address: "192.0.2.7"}}},

@@ -196,6 +196,8 @@ var All = map[string]Descriptor{
 	"fleet:patchV2":          {RootOnly: true, ShellInputs: runsHooks},
 	"fleet:patchV3":          {RootOnly: true, ShellInputs: runsHooks},
 	"fleet:drainAndReboot":   {RootOnly: true, ShellInputs: runsHooks, Change: "reboots with scripts", Windows: NeverRun},
+	"fleet:drain":            {RootOnly: true, ShellInputs: runsHooks, Change: "draining", Windows: NeverRun, MacOS: NeverRun},
+	"fleet:release":          {RootOnly: true, ShellInputs: runsHooks, Change: "draining", Windows: NeverRun, MacOS: NeverRun},
 	"fleet:upgrade":          {RootOnly: true, Change: "upgrades", Windows: Tested, MacOS: NeverRun},
 	"fleet:copy":             {RootOnly: true, Change: "file copies", Windows: Tested, MacOS: NeverRun},
 	"fleet:copyV2":           {RootOnly: true, Change: "file copies with --delete", Windows: NeverRun, MacOS: NeverRun},

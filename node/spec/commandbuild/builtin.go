@@ -52,7 +52,8 @@ func BuiltInDocument(asked string) (*fleet.DefinitionView, error) {
 
 // A run can store this error, so adding a name to its hint needs a new feature level.
 func errNoBuiltInDocument(asked string) error {
-	names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return name == document.DrainAndReboot })
+	addedLater := []string{document.DrainAndReboot, document.Drain, document.Release}
+	names := slices.DeleteFunc(document.BuiltinNames(), func(name string) bool { return slices.Contains(addedLater, name) })
 	return fleet.Errorf(fleet.NotFound, "built-in document %q not found in this release", asked).
 		WithHint("built-in documents: %s", strings.Join(names, ", "))
 }

@@ -147,7 +147,9 @@ var (
 		"apply a working version, or go back to the earlier labels and version; see why it failed with: fleet state show {name}")
 	ClusterHeldBack = define("ClusterHeldBack", Problem, "A failed change holds a cluster back",
 		"association {name} failed on {host}, which holds its cluster back",
-		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that has it as the canary, or repair it and run: fleet state run {name} --release {host}")
+		"see why with: fleet state history {name} {host}; if it does not recover, store a working version that has it as the canary, or repair it and run: fleet node release {host}")
+	HostDrained = define("HostDrained", Problem, "A failure keeps a host out of service",
+		"{host} is out of service for {hold}", "repair the host, then run: fleet node release {host}")
 	PatchFailed = define("PatchFailed", Critical, "Patching left a host out of service",
 		"patching {host}: {cause}", "repair the host or use fleet patch undo, then run: fleet patch scan {host}")
 	PatchRebootOverdue = define("PatchRebootOverdue", Critical, "A host has not returned from patching",

@@ -1,5 +1,5 @@
 // Package hookscript runs an operator's --before, --after and --health scripts, which surround a
-// patch installation or a change by an association.
+// patch installation, a reboot, a change by an association, or a person's work on a host.
 package hookscript
 
 import (
@@ -46,6 +46,9 @@ type Runner struct {
 
 	// Secrets, if set, are masked in the script's output, and in errors that quote it.
 	Secrets *mask.Set
+
+	// Quiet keeps a script's output out of errors.
+	Quiet bool
 }
 
 // Run runs a script with additional environment variables. An empty script succeeds.
@@ -59,7 +62,11 @@ func (r Runner) Run(ctx context.Context, name, script string, env ...string) err
 	shell := *r.Tools // a copy, so that env does not reach other programs
 	shell.Env = slices.Concat(shell.Env, env)
 	if r.Secrets == nil {
-		return r.runWith(ctx, &shell, name, script)
+		err := r.runWith(ctx, &shell, name, script)
+		if exit, failed := errors.AsType[*pkgtool.ExitError](err); failed && r.Quiet {
+			exit.Message = ""
+		}
+		return err
 	}
 
 	log := r.Secrets.NewWriter(shell.Log)

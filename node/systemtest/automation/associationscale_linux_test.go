@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/agent/voter"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
@@ -59,6 +60,7 @@ func (*lightHost) Log(string) *slog.Logger       { return slog.New(slog.DiscardH
 func (*lightHost) Add(inventory.Collector)       {}
 func (*lightHost) SweepLocal([]fleet.CommandID)  {}
 
+func (*lightHost) Running(fleet.CommandID) bool                           { return false }
 func (*lightHost) Pending(fleet.CommandID) (waiting string, pending bool) { return "", false }
 
 func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
@@ -122,7 +124,7 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 		h.client = rpc.NewClient(func(ctx context.Context, voter fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 			return machine.DialContext(ctx, "tcp", listeners[voter])
 		})
-		h.keeper = statemanager.New(h, h)
+		h.keeper = statemanager.New(h, h, drain.New(h))
 		byAddress[machine.Addr().String()] = id
 		hosts = append(hosts, h)
 	}

@@ -1,4 +1,4 @@
-package patch
+package drain
 
 import (
 	"context"
@@ -53,7 +53,9 @@ func TestVotersDecideOnSavedScripts(t *testing.T) {
 
 		p := &Part{host: askingHost{client: network.Client(t, identity.Peer{Node: "a", Role: fleet.RoleAgent})}}
 		for range 10 { // the voters are asked in random order
-			same(t, name, p.whyWithdrawn(t.Context(), "command") == "", c.runs)
+			if runs := p.whyWithdrawn(t.Context(), "command") == ""; runs != c.runs {
+				t.Errorf("%s: the script runs: %t, want %t", name, runs, c.runs)
+			}
 		}
 	}
 }

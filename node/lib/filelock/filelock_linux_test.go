@@ -1,4 +1,4 @@
-package patch
+package filelock
 
 import (
 	"os"
@@ -10,8 +10,8 @@ import (
 
 // A duplicate descriptor stands for the one that a child has between its fork and its exec.
 func TestReleaseDoesNotWaitForChildren(t *testing.T) {
-	path := filepath.Join(t.TempDir(), lockFile)
-	release, ok, err := lock(path)
+	path := filepath.Join(t.TempDir(), "lock")
+	release, ok, err := Try(path)
 	if !ok {
 		t.Fatal("not locked:", err)
 	}
@@ -32,7 +32,7 @@ func TestReleaseDoesNotWaitForChildren(t *testing.T) {
 		copies++
 	}
 	release()
-	if release, ok, err = lock(path); !ok || copies == 0 {
+	if release, ok, err = Try(path); !ok || copies == 0 {
 		t.Fatalf("locked again: %v, with %d copies: %v", ok, copies, err)
 	}
 	release()

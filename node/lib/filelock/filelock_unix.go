@@ -1,6 +1,6 @@
 //go:build unix
 
-package patch
+package filelock
 
 import (
 	"errors"
@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// lock takes an exclusive file lock. ok is false if another process holds it.
-func lock(path string) (release func(), ok bool, err error) {
+// Try takes an exclusive lock on a file, which it creates if necessary. ok is false if the file is locked.
+func Try(path string) (release func(), ok bool, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, false, err

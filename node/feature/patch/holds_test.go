@@ -5,6 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"fleet/node/feature/drain"
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
 	"fleet/node/spec/patchspec"
 )
 
@@ -52,8 +55,54 @@ func TestUnhealthyHostIsDrainedAgain(t *testing.T) {
 	})
 }
 
-// The scripts' author has lost access, so a scan runs none of them. An installation without a health
-// check, and with its own --after, returns the host to service.
+// An installation without scripts, as from a schedule, cannot return the host without its health check.
+func TestPlainInstallationKeepsSickHostOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newSickHost(t)
+		h.security("db 3")
+
+		r, _ := h.run(Order{Operation: patchspec.Install}, "")
+
+		wantDrained(h, "after a plain installation", r, true)
+		wantPart(t, r.Problem(), "the health check failed")
+	})
+}
+
+// The after script does not need to test for a failure, because it does not run on a broken host.
+func TestFailedInstallationSkipsAfterScript(t *testing.T) {
+	t.Parallel()
+	h := newAptHost(t, "db 1")
+	h.security("db 2; Postinst: test -e " + h.Path("/repaired"))
+	o := Order{Operation: patchspec.Install, Before: []string{"touch " + h.Path("/drained")}, After: []string{"rm " + h.Path("/drained")}}
+
+	r, _ := h.run(o, "")
+	wantDrained(h, "after the failure", r, true)
+	wantDrained(h, "after a scan", h.scan(""), true)
+
+	h.sh("touch repaired")
+	r, _ = h.run(Order{Operation: patchspec.Install}, "")
+	wantDrained(h, "after the repair", r, false)
+}
+
+// A scan repeats an after script that has failed, but not in the middle of another owner's change.
+func TestScanRespectsOtherHolds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newSickHost(t)
+		h.sh("rm sick")
+		changing := drain.Hold{Kind: fleet.HoldByAssociation, Owner: "app", Run: "run"}
+		testcheck.NoError(t, holdsBeside(h.Path("/state")).Adopt(t.Context(), changing))
+
+		r := h.scan("")
+
+		same(t, "drained", h.sh("ls drained"), "drained")
+		wantPart(t, strings.Join(r.Notes, "\n"), "stays out of service for association app (in progress)")
+	})
+}
+
+// The scripts' author has lost access, so a scan runs none of them. An installation with the same --before
+// replaces them.
 func TestUnhealthyHostWithWithdrawnScripts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -64,10 +113,8 @@ func TestUnhealthyHostWithWithdrawnScripts(t *testing.T) {
 		scan, _ := h.run(Order{Operation: patchspec.Scan, Withdrawn: withdrawn}, "")
 		wantDrained(h, "after a scan", scan, true)
 
-		h.sh("touch sick")
-		o.Health = nil
 		o.Withdrawn = withdrawn
 		replaced, _ := h.run(o, "")
-		wantDrained(h, "after an installation without --health", replaced, false)
+		wantDrained(h, "after an installation with its own scripts", replaced, false)
 	})
 }

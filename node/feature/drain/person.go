@@ -1,0 +1,138 @@
+package drain
+
+// This file runs the steps of "fleet node drain" and "fleet node release".
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/hookscript"
+	"fleet/node/system/pkgtool"
+)
+
+// releaseHealthTime is how long a health script may take to pass when a person releases the host.
+const releaseHealthTime = 30 * time.Second
+
+// Plugins returns the plugins of the two steps.
+func (p *Part) Plugins() runcmd.Plugins {
+	return runcmd.Plugins{
+		document.ActionDrain:   runcmd.RootAction(p.drainStep),
+		document.ActionRelease: runcmd.RootAction(p.releaseStep),
+	}
+}
+
+func scriptInput(t *runcmd.Task, name string) Script {
+	lines, _ := document.Strings(t.Step.Inputs[name])
+	return NewScript(lines, string(t.Command))
+}
+
+func (p *Part) scriptsFor(t *runcmd.Task) Scripts {
+	return hookscript.Runner{Tools: &pkgtool.Tools{Log: t.Stdout, Windows: pkgtool.ThisWindows()}, Dir: p.Dir}
+}
+
+func (p *Part) drainStep(ctx context.Context, t *runcmd.Task) error {
+	reason, _ := t.Step.Inputs["reason"].(string)
+	hold := Hold{
+		Kind:   fleet.HoldByPerson,
+		Owner:  cmp.Or(string(t.Operator), "an operator"),
+		Reason: reason,
+		Before: scriptInput(t, "before"),
+		After:  scriptInput(t, "after"),
+		Health: scriptInput(t, "health"),
+	}
+
+	defer p.setAsking(t.Command, false)
+	if err := p.awaitTurn(ctx, t); err != nil {
+		return err
+	}
+
+	defer p.publish(ctx, t)
+	if err := p.Take(ctx, hold, p.scriptsFor(t)); err != nil {
+		return fmt.Errorf("%w; drain the host again, or undo it with fleet node release", err)
+	}
+	fmt.Fprintln(t.Stdout, "out of service")
+	return nil
+}
+
+// awaitTurn waits while another member of the cluster is being changed, and fails if one is out of service.
+func (p *Part) awaitTurn(ctx context.Context, t *runcmd.Task) error {
+	for {
+		p.setAsking(t.Command, true)
+		resp := p.RequestTurn(ctx, &rpc.DrainBeginRequest{Command: t.Command})
+		if resp.Wait == "" {
+			return nil
+		}
+		p.setAsking(t.Command, false)
+
+		if resp.Broken {
+			return fmt.Errorf("not drained, because its cluster is waiting for %s", resp.Wait)
+		}
+		if !PauseBeforeRetry(ctx) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
+	withdrawn, err := p.Withdrawn(ctx, t.Command)
+	if err != nil {
+		return err
+	}
+	if !p.Any() {
+		fmt.Fprintln(t.Stdout, "was not drained")
+		return nil
+	}
+
+	force, _ := t.Step.Inputs["force"].(string)
+	forced := strings.EqualFold(force, "true")
+	after, health := scriptInput(t, "after"), scriptInput(t, "health")
+
+	var changing []string
+	releases := func(h *Hold) bool {
+		// An owner finishes its own change, even an interrupted one, unless it has lost its record of that.
+		if h.Run != "" && (!forced || p.host.Running(h.Run)) {
+			changing = append(changing, h.Summary().Holder())
+			return false
+		}
+		h.After = cmp.Or(after, h.After)
+		h.Health = cmp.Or(health, h.Health)
+		h.ScriptsUnknown = h.ScriptsUnknown && after.Text == ""
+		return true
+	}
+
+	defer p.publish(ctx, t)
+	_, err = p.Return(ctx, Attempt{
+		Retries:    releases,
+		Scripts:    p.scriptsFor(t),
+		Withdrawn:  withdrawn,
+		Activity:   "release",
+		HealthTime: releaseHealthTime,
+		Repaired:   true,
+		Force:      forced,
+	})
+	switch {
+	case err != nil && p.Any():
+		return fmt.Errorf("%s%w", fleet.ReasonDrained, err)
+	case err != nil:
+		return err
+	case len(changing) > 0:
+		return fmt.Errorf("%s%s is changing the host, and returns it afterward", fleet.ReasonDrained, changing[0])
+	}
+	fmt.Fprintln(t.Stdout, "in service")
+	return nil
+}
+
+// publish makes all views show the holds before the step ends.
+func (p *Part) publish(ctx context.Context, t *runcmd.Task) {
+	p.updateFollowers(ctx)
+	if err := p.report(ctx); err != nil {
+		fmt.Fprintln(t.Stderr, "the voters do not know of this change yet:", err) // Run tries again
+	}
+}
