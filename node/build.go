@@ -1,6 +1,8 @@
 package node
 
 import (
+	"sync"
+
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
@@ -283,6 +285,7 @@ func (n *Node) buildReporting() {
 		Program:      n.upgrades,
 		Inventory:    n.inventory,
 		Associations: n.associations,
+		Rebooted:     sync.OnceValue(n.drains.Rebooting), // the first heartbeat precedes the command's next step
 		Boot:         n.boot,
 		Version:      n.cfg.Version,
 		Now:          n.cfg.Now,

@@ -41,7 +41,7 @@ func (s *step) executionsToRetire() (gone []*state.Execution) {
 			continue // keep it, or the parent would start this child again
 		}
 
-		class, limit := retentionOf(e, parent)
+		class, limit := s.retentionOf(e, parent)
 		counts[class]++
 
 		// A one-off rollout never has a definition. That of another execution may have been removed.
@@ -101,12 +101,14 @@ type retentionClass struct {
 
 // retentionOf returns the class of an execution, and how many of that class are kept. parent is
 // nil if e has none, or if it was deleted.
-func retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
+func (s *step) retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
 	switch {
 	case parent != nil: // all child runs share one limit
 		return retentionClass{}, entry.KeptChildren
 	case e.Parent() != "": // a child run is not kept beyond its parent
 		return retentionClass{orphaned: true}, 0
+	case e.Started != 0 && e.Type == fleet.RolloutType && s.Features() >= entry.Level9:
+		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRollouts
 	case e.Started != 0:
 		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRuns
 	default:

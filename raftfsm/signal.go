@@ -36,6 +36,10 @@ func applySignal(s *step, e *entry.Signal, by *fleet.Operator) (string, error) {
 		return "", entry.ErrPackedRollout
 	}
 
+	if err := req.CheckContentAt(s.Features()); err != nil {
+		return "", err
+	}
+
 	switch req.Action {
 	case fleet.SignalStart:
 		return s.startExecution(req, e, by)

@@ -19,6 +19,7 @@ import (
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
 )
 
 // Limits of executions.
@@ -41,6 +42,9 @@ const (
 	// are retained. Executions of rollouts and removed windows are retained for at most KeptFor.
 	KeptRuns    = 50
 	KeptNonRuns = 20
+
+	// KeptRollouts replaces KeptRuns for each operator's rollouts from Level9, where every patch installation is one.
+	KeptRollouts = 1000
 
 	// KeptChildren limits the total child runs of finished steps, which are otherwise retained as
 	// long as their parent.
@@ -307,8 +311,24 @@ func (r *SignalV1) checkName() error {
 }
 
 func (r *SignalV1) checkContentAndRole() error {
-	if err := checkBytes(strings.ToLower(r.Type), []byte(r.Content), MaxDocument); err != nil {
+	limit := MaxDocument
+	if r.Type == fleet.RolloutType {
+		limit = window.MaxRolloutContent
+	}
+	if err := r.checkContent(limit); err != nil {
 		return err
 	}
 	return r.checkRole()
+}
+
+func (r *SignalV1) checkContent(limit int) error {
+	return checkBytes(strings.ToLower(r.Type), []byte(r.Content), limit)
+}
+
+// CheckContentAt rejects content that is too large for a feature level, with the error of that level's release.
+func (r *SignalV1) CheckContentAt(level uint32) error {
+	if level >= Level9 || len(r.Content) <= MaxDocument {
+		return nil
+	}
+	return r.checkContent(MaxDocument)
 }

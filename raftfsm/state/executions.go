@@ -249,7 +249,7 @@ const CleanupGrace = time.Hour
 func (v View) currentStarter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	if v.Features() >= entry.Level6 && e.Started != 0 {
 		o, err := v.Sponsor(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart), stamp)
-		if err == nil && mayContinue(o, e, stamp) {
+		if err == nil && v.mayContinue(o, e, stamp) {
 			return o, nil
 		}
 	}
@@ -258,15 +258,16 @@ func (v View) currentStarter(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 
 // mayContinue reports whether an execution can still use the permissions of its sponsor (the starter,
 // or their later login) at stamp.
-func mayContinue(sponsor *fleet.Operator, e *fleet.Execution, stamp int64) bool {
+func (v View) mayContinue(sponsor *fleet.Operator, e *fleet.Execution, stamp int64) bool {
 	if !sponsor.Over(stamp) {
 		return true
 	}
 
-	// The sponsor has expired. Only a runbook gets time to clean up.
-	isRunbook := e.Run != nil
-	graceOver := sponsor.Over(stamp - int64(CleanupGrace))
-	if !isRunbook || graceOver {
+	// The sponsor has expired. A runbook gets time to clean up. A patch installation that has begun runs to
+	// its end, as a command does.
+	cleansUp := e.Run != nil && !sponsor.Over(stamp-int64(CleanupGrace))
+	installs := v.Features() >= entry.Level9 && e.Type == fleet.RolloutType && len(e.Steps) > 0 && e.Steps[0].Installs
+	if !cleansUp && !installs {
 		return false
 	}
 

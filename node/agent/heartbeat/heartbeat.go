@@ -66,6 +66,8 @@ type Config struct {
 	Inventory    *inventory.Inventory
 	Associations *statemanager.Reconciler
 
+	Rebooted func() bool // see rpc.HeartbeatRequest; it always returns the same
+
 	Boot    string // identifies this run of the agent
 	Version string // of the binary
 	Now     func() time.Time
@@ -117,6 +119,7 @@ func (hb *Sender) request(voter fleet.NodeID, member *raftmember.Member) *rpc.He
 		TrustEpoch:   trust.Epoch,
 		ViewIndex:    hb.cfg.Roster.At(voter, trust.VoterIDs()),
 		Boot:         hb.cfg.Boot,
+		Rebooted:     hb.cfg.Rebooted(),
 		Warnings:     hb.WarningCodes(),
 		Quorum:       member != nil && member.AddedToRaft(),
 		Program:      hb.cfg.Program.Digest(),

@@ -110,6 +110,9 @@ func (r *Responder) Respond(
 		Associations: req.Assignments != nil,
 		Capabilities: req.Capabilities,
 	})
+	if req.Rebooted {
+		r.cfg.Seen.ExpectInstance(peer.Node, req.Boot)
+	}
 	r.cfg.Seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
 	fetchingInventory := r.cfg.Puller.ObserveDigest(peer.Node, req.Inventory)
 

@@ -57,7 +57,7 @@ func PatchCommand(env *cmdenv.Env) *cli.Command {
 		opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 	}
 	startFlags := []cli.Flag{
-		remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
+		remoterun.Opt.Detach.Define("print the ID of the rollout and do not wait for the hosts"),
 		cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 	}
 
@@ -119,14 +119,13 @@ fail. A host also fails if a service that was running before is not running afte
 Each host plans as "fleet patch plan" does, and installs, removes and reboots only as
 planned. Existing configuration files are kept, and new ones are listed for merging.
 
-Use --before to take a host out of service and --after to put it back. If --before
-has started, --after always runs, even after a crash or a reboot. Its variable
-FLEET_PATCH_RESULT is Success or Failed.
+Use --before to take a host out of service and --after to put it back. A host stays
+drained while its services, packages or --health script are not in order, or while
+someone else holds it; see "fleet node release".
 
-With --detach, the voters run the whole rollout, canaries included, and the command
-prints its ID and exits. No host starts after 24 hours, or once your credential has
-expired. Follow it with "fleet window show ID"; stop it with "fleet window stop ID".
-With --request, they run it once the approvers of that role agree.
+The voters run the rollout, so it continues if this client is disconnected. No host
+starts after Ctrl-C, after "fleet window stop ID", or after 24 hours. With --request,
+the voters run it once the approvers of that role agree.
 
 A timeout or cancellation takes effect after the running package transaction.
 

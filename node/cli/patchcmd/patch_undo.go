@@ -226,6 +226,7 @@ func (p *patchView) withHosts(set *patching.Set) *patchView {
 // the other selected hosts only put the undone versions on hold.
 func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install patching.Installation) error {
 	changed := p.withHosts(u.Changed)
+	install.Followed = true
 	prepared, err := changed.Prepare(p.c.Context, p.api, u.Options(options), install)
 	if err != nil {
 		return err

@@ -2,9 +2,12 @@ package patchcmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +21,7 @@ import (
 	"fleet/node/operator/access"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/patchspec"
 )
 
@@ -117,6 +121,8 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	needsApproval := install.Role != ""
+	install.Followed = !remoterun.Opt.Detach.Get(c) && !needsApproval
 	prepared, err := p.Prepare(c.Context, p.api, options, install)
 	if err != nil {
 		return err
@@ -141,14 +147,13 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	env.IgnoreBrokenPipe() // a closed stdout must not stop the rollout halfway
-	needsApproval := install.Role != ""
-	if remoterun.Opt.Detach.Get(c) || needsApproval {
+	if !install.Followed {
 		return p.handToVoters(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
 }
 
-// install drives a rollout and prints its progress.
+// install starts a rollout, and prints its progress.
 func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
 	var printing sync.Mutex
 	line := func(host, text string) {
@@ -158,24 +163,48 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 	}
 	p.Delayed = func(host, why string) { line(host, display.EscapeCell(why)) }
 
-	unsent := plan.Hosts()
-	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
+	// Even after Ctrl-C, the request must return the ID with which to stop the run.
+	id, err := prepared.Start(context.WithoutCancel(p.c.Context), p.api, plan, limits)
+	if err != nil {
+		return p.finish(plan, err)
+	}
+
+	err = prepared.Follow(p.c.Context, p.api, id, plan, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
-			unsent -= len(hosts)
 			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)))
 		},
 		Finished: func(h *patching.Host) { line(h.Name, p.outcomeText(h)) },
 	})
-	if _, detached := errors.AsType[*rollout.Detached](err); detached && unsent > 0 {
-		p.env.Say("warning: " + display.Count(unsent, "host") + " will not start; run the command again to resume")
+	if _, stopped := errors.AsType[*rollout.Stopped](err); err != nil && !stopped {
+		p.leave(id)
 	}
 	return p.finish(plan, err)
 }
 
-// handToVoters starts a rollout that the voters run, and prints its ID. If the rollout needs
+// stopTime limits the request that stops a run after Ctrl-C.
+const stopTime = 15 * time.Second
+
+// leave is called if the client cannot follow a run to its end. Only Ctrl-C stops the run: another signal may
+// just mean that the user has logged out.
+func (p *patchView) leave(id string) {
+	signal, _ := errors.AsType[cmdenv.Interrupted](context.Cause(p.c.Context))
+	if signal.Signal == os.Interrupt {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(p.c.Context), stopTime)
+		defer cancel()
+		_, err := windows.Stop(ctx, p.api, id)
+		if err == nil {
+			p.env.Tellf("stopped: hosts that have started will finish; see them with: fleet patch report %.8s\n", id)
+			return
+		}
+		p.env.Say("cannot stop the run: " + err.Error())
+	}
+	p.env.Tellf("see how the run continues with: fleet patch report %.8[1]s\nstop it with: fleet window stop %.8[1]s\n", id)
+}
+
+// handToVoters starts a rollout, and prints its ID. If the rollout needs
 // approval and --detach is not set, it instead waits for the approval and follows the rollout.
 func (p *patchView) handToVoters(prepared *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
-	id, err := prepared.Detach(p.c.Context, p.api, plan, limits)
+	id, err := prepared.Start(p.c.Context, p.api, plan, limits)
 	p.env.Notes(p.Notes)
 	if err != nil {
 		return err
@@ -235,8 +264,14 @@ type hostCounts struct {
 // countHosts counts the hosts of a plan by outcome. A host that had nothing to do because --only
 // matches nothing there is not counted.
 func (p *patchView) countHosts(plan rollout.Plan) hostCounts {
-	counts := hostCounts{offline: len(plan.Away)}
-	for _, phase := range plan.Phases {
+	// A host that was offline takes part if it has returned in time.
+	returned := rollout.Phase{Hosts: slices.DeleteFunc(slices.Clone(plan.Away), func(away rollout.Host) bool {
+		h := p.Hosts[away.ID]
+		return h == nil || h.Untouched()
+	})}
+
+	counts := hostCounts{offline: len(plan.Away) - len(returned.Hosts)}
+	for _, phase := range append(slices.Clip(plan.Phases), returned) {
 		for _, host := range phase.Hosts {
 			switch h := p.Hosts[host.ID]; {
 			case h == nil || h.Untouched():

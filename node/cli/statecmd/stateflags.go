@@ -56,7 +56,7 @@ func stateFlags() []cli.Flag {
 		remoterun.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
 		remoterun.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
 		patchflags.Opt.Before.Define("run the script `FILE` before a host changes, to take it out of service"),
-		patchflags.Opt.After.Define("run the script `FILE` after the change, even if it failed, to return the host to service"),
+		patchflags.Opt.After.Define("run the script `FILE` after the change, to return the host to service"),
 		patchflags.HealthFlag(),
 	}
 	return cmdenv.Flags(general, cmdenv.SelectFlags(), documents, parameters, documentOptions, scan, taskflags.ScriptFlags(), execution)

@@ -33,6 +33,9 @@ run". A runbook runs once, or with --each once for each host. The rate control f
 apply to each task. For other tasks or targets, edit the output of "fleet window show
 NAME --content" and put it with --file.
 
+Hosts with the same "cluster" label run a command or document one at a time, and wait
+while another member is down. For work that needs no turns, pass --concurrency 100%.
+
 --schedule takes cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), rate(N minutes|hours|days) or
 at(2027-03-01T02:00:00), as in SSM. Without it, only "fleet window run" starts the window.
 No host starts a task after the cutoff, and hosts that are running one finish it.

@@ -163,7 +163,7 @@ func (r *taskRun) attachCommand(
 		}
 	}
 
-	step.Turns = r.needsLeaderRelease(b, hosts)
+	step.Turns = r.needsLeaderRelease(b, hosts) || r.needsClusterTurns(task, hosts)
 	step.Digest = command.Digest()
 	step.Installs = b.installs
 	step.NotAfter = r.in.Stamp + r.e.StartBy - r.in.Time // the cutoff, in fleet time

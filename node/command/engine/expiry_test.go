@@ -96,6 +96,39 @@ func TestRunOutlivesItsLogin(t *testing.T) {
 	})
 }
 
+// A person's login ends while the canary of their patch installation runs.
+func TestInstallationOutlivesItsLogin(t *testing.T) {
+	finishes := func(terms fleet.RoleTerms, event func(*world), want, reason string) func(*world) {
+		return func(w *world) {
+			patcher := onLabel("web", policy.SendCommand)
+			patcher.RoleTerms = terms
+			w.role("dba", patcher)
+			w.wait(time.Second)
+			w.define("ada", fleet.ProviderType, "ad", `{"LDAP":{"Consoles":["ada"]},"Groups":[{"Group":"DBAs","Roles":["dba"]}]}`)
+			w.login("bob@ad")
+			w.wait(59 * time.Minute)
+
+			content := hourly(task{Patch: fleet.PatchInstall, Canary: 1})
+			content.Schedule = ""
+			w.signal("bob@ad", entry.SignalV1{Action: fleet.SignalStart, Type: fleet.RolloutType, Content: string(w.json(content))})
+			w.tick(0)
+
+			event(w)
+			w.tick(2 * time.Minute)
+			w.succeed()
+			w.succeed()
+			w.want(want, reason)
+		}
+	}
+	const stopped = "Failed: t1[a] Success, t1[] Cancelled"
+
+	scenarios(t, map[string]func(*world){
+		"expiry":       finishes(fleet.RoleTerms{}, func(*world) {}, "Success: t1[a] Success, t1[b] Success", ""),
+		"revocation":   finishes(fleet.RoleTerms{}, func(w *world) { w.revokePerson("bob@ad") }, stopped, "was revoked"),
+		"KillAtExpiry": finishes(fleet.RoleTerms{KillAtExpiry: true}, func(*world) {}, stopped, "has expired"),
+	})
+}
+
 // Someone who creates a lease for a service account holds its key, so they cannot also approve its run.
 func TestCreatorOfALeaseCannotApproveItsRun(t *testing.T) {
 	scenarios(t, map[string]func(*world){"service account": func(w *world) {

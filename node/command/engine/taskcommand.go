@@ -132,8 +132,11 @@ func setRateControl(task *fleet.WindowTask, b *bound, canaries bool, hosts int) 
 }
 
 // skipsOfflineHosts reports whether the leader may give up on hosts that go offline before they start.
-// They apply the association by themselves when they return, but not a patch installation.
+// They apply an association by themselves when they return, unless it is a patch installation.
 func (r *run) skipsOfflineHosts(b *bound) bool {
+	if r.e.Type == fleet.RolloutType && b.installs && r.Features() >= entry.Level9 {
+		return true // someone is waiting for the result, and hosts that were offline at the start are skipped too
+	}
 	waitsForThem := b.installs || b.req.TimeoutSeconds > entry.PromptDelivery
 	return r.association != nil && !waitsForThem
 }

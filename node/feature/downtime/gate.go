@@ -58,6 +58,7 @@ type Gate struct {
 
 	parsing    sync.Mutex // guards:
 	parsed     map[fleet.CommandID]effect
+	inTurn     map[fleet.CommandID]bool // see isScriptInTurn
 	canaryRuns map[fleet.CommandID]canaryRun
 }
 

@@ -23,7 +23,7 @@ const (
 	installsPatches
 )
 
-// maxParsed bounds Gate.parsed and Gate.canaryRuns, which are emptied when they are full.
+// maxParsed bounds Gate.parsed, Gate.inTurn and Gate.canaryRuns, which are emptied when they are full.
 const maxParsed = 4096
 
 // isInstallCommand reports whether a command's hosts take turns with other installations.
@@ -98,4 +98,22 @@ func runsLocalDocument(d *document.Document, parameters map[string][]string) boo
 		}
 	}
 	return false
+}
+
+// isScriptInTurn reports whether a command installs nothing, but takes turns in clusters because its window does.
+func (g *Gate) isScriptInTurn(v state.View, c *fleet.Command) bool {
+	if !c.Turns || c.Execution == "" || g.isInstallCommand(v, c) || isRebootCommand(c) {
+		return false
+	}
+
+	g.parsing.Lock()
+	defer g.parsing.Unlock()
+	if known, ok := g.inTurn[c.ID]; ok {
+		return known
+	}
+	if g.inTurn == nil || len(g.inTurn) >= maxParsed {
+		g.inTurn = map[fleet.CommandID]bool{}
+	}
+	g.inTurn[c.ID] = engine.TakesClusterTurns(v, c)
+	return g.inTurn[c.ID]
 }

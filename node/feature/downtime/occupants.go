@@ -51,6 +51,9 @@ func (d *decision) findOccupant(cluster string) occupant {
 
 	var found occupant
 	for _, c := range d.disruptive {
+		if cluster == votersCluster && d.isScriptInTurn(d.v, c) {
+			continue
+		}
 		precedes := d.takesPrecedence(c)
 		for _, id := range members {
 			t := target{c.ID, id}

@@ -12,9 +12,9 @@ import (
 
 func isRebootCommand(c *fleet.Command) bool { return c != nil && document.Reboots(c.DocumentName) }
 
-// disrupts reports whether a command takes its hosts out of service.
+// disrupts reports whether a command takes its hosts out of service, or may.
 func (g *Gate) disrupts(v state.View, c *fleet.Command) bool {
-	return isRebootCommand(c) || g.isInstallCommand(v, c)
+	return isRebootCommand(c) || g.isInstallCommand(v, c) || g.isScriptInTurn(v, c)
 }
 
 // rebootObstacles returns every unfinished target of a reboot with what the host itself is waiting

@@ -66,7 +66,7 @@ type decision struct {
 // Apart returns a function that reports whether a target must wait, or nil if none must. When
 // the function returns false, it gives that host its turn.
 //
-// Only a command that disrupts its hosts, by patching or rebooting them, needs turns in their
+// Only a command that disrupts its hosts, by patching or rebooting them or as a window's task, needs turns in their
 // clusters. Any other command with Turns set just waits while its own host is being disrupted.
 func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) bool {
 	v := g.host.Store().View
@@ -95,16 +95,22 @@ func (d *decision) otherCommandOn(id fleet.NodeID) string {
 	if other == noCommand || other == d.c.ID {
 		return ""
 	}
+
 	activity := "installing patches"
-	if isRebootCommand(d.v.Command(other)) {
+	switch c := d.v.Command(other); {
+	case isRebootCommand(c):
 		activity = "rebooting this host"
+	case d.isScriptInTurn(d.v, c) && c.Execution == d.c.Execution:
+		return "" // the window runs these tasks together
+	case d.isScriptInTurn(d.v, c):
+		activity = "running a window's task"
 	}
 	return fmt.Sprintf("command %s, which is %s", other, activity)
 }
 
 func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
 	d := &decision{survey: g.survey(v, c), occupants: map[string]occupant{}, justBlocked: map[target]bool{}}
-	if trust := v.Trust(); trust != nil {
+	if trust := v.Trust(); trust != nil && !g.isScriptInTurn(v, c) { // a script does not affect the quorum
 		d.voters = trust.VoterIDs()
 	}
 	d.free = freeSlots(c, d.voters)
@@ -212,6 +218,8 @@ func (d *decision) isBlockedByMember(id fleet.NodeID, clusters []string) (held b
 			return true, fmt.Sprintf("%s: command %s is pending there", member, command)
 		case isRebootCommand(d.v.Command(command)):
 			return true, fmt.Sprintf("%s: command %s is rebooting it", member, command)
+		case d.isScriptInTurn(d.v, d.v.Command(command)):
+			return true, fmt.Sprintf("%s: command %s is running there", member, command)
 		default:
 			return true, fmt.Sprintf("%s: command %s is patching it", member, command)
 		}

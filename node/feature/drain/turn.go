@@ -56,9 +56,13 @@ func (p *Part) Changing() bool {
 	p.mu.Lock()
 	asking := len(p.asking) > 0
 	p.mu.Unlock()
+	return asking || p.Rebooting()
+}
 
-	rebooting := p.rebootingCommand()
-	return asking || rebooting != "" && p.host.Running(rebooting)
+// Rebooting reports whether a command has asked for a reboot, and has not ended since.
+func (p *Part) Rebooting() bool {
+	command := p.rebootingCommand()
+	return command != "" && p.host.Running(command)
 }
 
 func (p *Part) rebootingCommand() fleet.CommandID {

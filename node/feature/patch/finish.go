@@ -56,8 +56,6 @@ func (w *worker) storeRunResult(open *Run, cause error) {
 		open.Problem = cause.Error()
 	}
 
-	w.runProblem = open.Problem
-
 	w.saved.Health = nil // a hold has the script of a run that drains the host
 	if !open.Order.drains() {
 		w.saved.keepHealth(&open.Order)

@@ -6,6 +6,8 @@ package patch
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -129,8 +131,12 @@ func (w *worker) endHolds(ctx context.Context, ended *Run) error {
 
 	result, err := w.holds().Return(ctx, attempt)
 	switch {
-	case result.Held:
+	case result.Held && attempt.Problem == "":
 		w.heldBy = err
+	case result.Held && attempt.Unfit != "":
+		w.heldBy = errors.New(attempt.Problem) // it says the same in more detail
+	case result.Held:
+		w.heldBy = fmt.Errorf("%s; %w", attempt.Problem, err)
 	case result.WaitsFor != "":
 		w.note("the host stays out of service for %s", result.WaitsFor)
 	}
@@ -171,10 +177,6 @@ func (w *worker) markDrained() {
 		w.report.Drained = failed.Failure
 	case open != nil && open.Drained:
 		w.report.Drained = "the --after script has not succeeded since " + open.Began.Format(time.RFC3339)
-	}
-
-	if w.heldBy != nil && w.runProblem != "" {
-		w.report.Drained = w.runProblem + "; " + w.report.Drained
 	}
 }
 

@@ -55,10 +55,9 @@ type worker struct {
 	touched   bool  // the worker took the host out of service, or found it unhealthy
 	repairErr error // result of the last call of repairDatabase
 
-	triedHolds      bool   // endHolds has run
-	heldBy          error  // why it has left the host out of service
-	runProblem      string // why the run that this worker has ended failed
-	packagesUnknown bool   // packages may have changed since the last scan
+	triedHolds      bool  // endHolds has run
+	heldBy          error // why it has left the host out of service
+	packagesUnknown bool  // packages may have changed since the last scan
 
 	scriptMessages []string // see withoutOutput
 

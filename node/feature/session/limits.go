@@ -92,7 +92,7 @@ func (s *session) currentDeadline() (end time.Time, before time.Duration, why er
 	if limit := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && isEarliest(limit) {
 		end = limit
 		before = dismissGrace
-		why = endError{errors.New("the agent on this host is restarting"), sessionwire.AgentStopped}
+		why = endError{errors.New("this host is about to reboot, or to restart its agent"), sessionwire.AgentStopped}
 	}
 	return end, before, why
 }

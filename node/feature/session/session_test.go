@@ -118,5 +118,5 @@ func TestDismissed(t *testing.T) {
 	_, _ = io.WriteString(in, "echo begun\n")
 	until("begun\r\n")
 	close(dismissed)
-	until("fleet: this session ends in 1m0s: the agent on this host is restarting\r\n")
+	until("fleet: this session ends in 1m0s: this host is about to reboot, or to restart its agent\r\n")
 }

@@ -124,6 +124,9 @@ func storeWindow(ctx context.Context, c *call.Call, ch *objects.Change, old *fle
 	const defaultOwner = "" // the service account that already owns the window, or else the signer
 	now := time.Now()
 	ch.Attributes = windows.Attributes(old, w, defaultOwner, now)
+	if old == nil || old.Removed || old.Attributes[window.TurnsAttribute] == "" {
+		delete(ch.Attributes, window.TurnsAttribute) // as in SSM, only MaxConcurrency limits a task
+	}
 	if err := objects.AssignOwner(ctx, c, old, ch); err != nil {
 		return err
 	}

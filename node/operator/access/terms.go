@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
 )
 
 // Uncapped warns about operators who keep a role for longer than its MaxDuration. That limit applies
@@ -114,13 +115,18 @@ func Outlives(ctx context.Context, api *client.Client, runbook string, now time.
 		return nil
 	}
 
+	killsAtExpiry := policy.KillsAtExpiry(&fleet.Operator{Held: who.Roles})
+	if runbook == "" && !killsAtExpiry && who.FeatureLevel >= entry.Level9 {
+		return nil // a patch installation that has begun continues
+	}
+
 	need := unknownLength
 	what := "the rollout starts no further hosts"
 	remedy := "use a window that a service account owns: fleet window put NAME --owner SERVICE-ACCOUNT"
 	if runbook != "" {
 		what = "the run stops and cleans up"
 		remedy = "let a service account own the runbook: fleet runbook put " + runbook + " --owner SERVICE-ACCOUNT"
-		if policy.KillsAtExpiry(&fleet.Operator{Held: who.Roles}) {
+		if killsAtExpiry {
 			what = "the run stops without its cleanup steps"
 		}
 		if longest := longestRun(ctx, api, runbook); longest > 0 {

@@ -98,15 +98,31 @@ func Transient(err error) bool {
 // Wait returns a run once it has ended. progress receives each state before that, or the
 // error of an attempt that will be repeated.
 func Wait(ctx context.Context, api *client.Client, id string, progress func(*fleet.ExecutionView, error)) (*fleet.ExecutionView, error) {
-	lastResponse := time.Now()
-	stepCount := 0
 	var slowStep explainer
 	defer slowStep.stop()
 
+	return poll(ctx, api, id, func(run *fleet.ExecutionView, err error) (done bool) {
+		progress(run, err)
+		if err == nil {
+			slowStep.follow(ctx, api, run)
+		}
+		return false
+	})
+}
+
+// WaitUntil returns a run once it has ended, or meets a condition.
+func WaitUntil(ctx context.Context, api *client.Client, id string, met func(*fleet.ExecutionView) bool) (*fleet.ExecutionView, error) {
+	return poll(ctx, api, id, func(run *fleet.ExecutionView, err error) bool { return err == nil && met(run) })
+}
+
+// poll reads a run until it has ended, or visit returns true. visit gets what Wait's progress does.
+func poll(ctx context.Context, api *client.Client, id string, visit func(*fleet.ExecutionView, error) bool) (*fleet.ExecutionView, error) {
+	lastResponse := time.Now()
+	stepCount := 0
 	for pause := firstPoll; ; pause = min(pause*3/2, slowestPoll) {
 		run, err := readRun(ctx, api, id)
 		if err == nil {
-			if run.Status.Final() {
+			if run.Status.Final() || visit(run, nil) {
 				return run, nil
 			}
 			lastResponse = time.Now()
@@ -115,13 +131,11 @@ func Wait(ctx context.Context, api *client.Client, id string, progress func(*fle
 				stepCount = len(run.Steps)
 				pause = firstPoll
 			}
-			progress(run, nil)
-			slowStep.follow(ctx, api, run)
 		} else if ctx.Err() == nil { // a cancellation is reported below, with its cause
 			if !Transient(err) || time.Since(lastResponse) > maxOutage {
 				return nil, err
 			}
-			progress(nil, err)
+			visit(nil, err)
 		}
 
 		if !sleep.For(ctx, pause) {

@@ -111,7 +111,7 @@ func (c *Change) AttributeLines() []string {
 // differingAttributes returns a line such as "+KEY: VALUE" for each attribute that differs in other.
 func differingAttributes(sign string, attributes, other map[string]string) (lines []string) {
 	for _, key := range slices.Sorted(maps.Keys(attributes)) {
-		if key == window.SinceAttribute {
+		if key == window.SinceAttribute || key == window.TurnsAttribute {
 			continue // it is derived from the schedule
 		}
 		if attributes[key] != other[key] {

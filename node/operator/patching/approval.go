@@ -100,7 +100,7 @@ func (a Approval) Start(ctx context.Context, api *client.Client, o Options, watc
 			WithHint("%s", hint)
 	}
 
-	id, err = installation.Detach(ctx, api, plan, limits)
+	id, err = installation.Start(ctx, api, plan, limits)
 	return id, set.Notes, err
 }
 

@@ -206,16 +206,11 @@ func (set *Set) markOfflineHosts(ctx context.Context, api *client.Client) (onlin
 
 // sendScan scans nodes and waits for their reports.
 func (set *Set) sendScan(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string) error {
-	scan := patchCommand{params: params, onSent: func(string, []fleet.NodeView) {}, onHostDone: set.Scanned}
-	if scan.onHostDone == nil {
-		scan.onHostDone = func(*Host) {}
-	}
-
 	// Scan 50 hosts at a time to limit the load on mirrors. One host's failure does not stop the others.
 	options := run.Options{Comment: "look for missing patches", Concurrency: "50", MaxErrors: fleet.Unlimited, OnOffline: fleet.AbandonOffline}
 	if set.reportActiveInstalls(ctx, api) {
 		options.DeliverWithin = run.PatchDelivery // a scan must wait for the host's installation to end
 	}
 
-	return set.sendAndWait(ctx, api, scan, nodes, options)
+	return set.sendAndWait(ctx, api, params, nodes, options)
 }

@@ -7,7 +7,6 @@ package patching
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -15,11 +14,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
-	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
-	"fleet/node/protocol/patchwire"
 	"fleet/node/trust/ops"
-	"fleet/raftfsm/entry"
 )
 
 // allRuns is the limit with which Client.PatchRuns returns every matching run.
@@ -52,8 +48,8 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	}
 }
 
-// followDelays reports what a command's hosts are waiting for, until the returned function is called.
-func (set *Set) followDelays(ctx context.Context, api *client.Client, command string) (stop func()) {
+// followDelays reports what a run's hosts are waiting for, until the returned function is called.
+func (set *Set) followDelays(ctx context.Context, api *client.Client, id string) (stop func()) {
 	const pollInterval = 5 * time.Second
 	if set.Delayed == nil {
 		return func() {}
@@ -64,7 +60,7 @@ func (set *Set) followDelays(ctx context.Context, api *client.Client, command st
 	following.Go(func() {
 		reported := map[string]string{}
 		for sleep.For(ctx, pollInterval) {
-			set.reportNewDelays(ctx, api, command, reported)
+			set.reportNewDelays(ctx, api, id, reported)
 		}
 	})
 	return func() {
@@ -75,9 +71,9 @@ func (set *Set) followDelays(ctx context.Context, api *client.Client, command st
 
 // reportNewDelays calls set.Delayed for each unfinished host that has a new reason to wait. reported
 // keeps the last reason of each host, by name.
-func (set *Set) reportNewDelays(ctx context.Context, api *client.Client, command string, reported map[string]string) {
+func (set *Set) reportNewDelays(ctx context.Context, api *client.Client, id string, reported map[string]string) {
 	const oneRun = 1
-	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: command}, oneRun) //nolint:errcheck // the wait for results reports failures
+	runs, _ := api.PatchRuns(ctx, fleet.DescribePatchRunsRequest{RunId: id}, oneRun) //nolint:errcheck // the wait for results reports failures
 	for _, run := range runs {
 		for _, h := range run.Hosts {
 			unfinished := h.Outcome == fleet.PatchWaiting || h.Outcome == fleet.PatchRunning
@@ -87,39 +83,6 @@ func (set *Set) reportNewDelays(ctx context.Context, api *client.Client, command
 			}
 		}
 	}
-}
-
-// listOthers returns the hosts that a rollout's first command does not target. The command lists
-// them so that, if the rollout stops early, the voters know which ones it did not reach.
-//
-// The list is dropped if it is too long, or if the caller's roles would deny the command with it.
-func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan) patchwire.Others {
-	others := patchwire.Others{Offline: hostIDs(plan.Away)}
-	for _, phase := range plan.Phases[1:] {
-		others.Later = append(others.Later, hostIDs(phase.Hosts)...)
-	}
-	count := len(others.Later) + len(others.Offline)
-	if count == 0 {
-		return others
-	}
-
-	if count > entry.MaxPatchRunHosts || !i.set.permittedOnAll(ctx, api, i.params) {
-		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
-		return patchwire.Others{}
-	}
-	return others
-}
-
-// permittedOnAll reports whether the caller's roles allow these parameters on every host of set.
-func (set *Set) permittedOnAll(ctx context.Context, api *client.Client, params map[string][]string) bool {
-	// restrict drops hosts from its set and selection, so try it on a copy.
-	trial := Set{nodes: set.nodes}
-	if set.Selection != nil {
-		trial.Selection = new(*set.Selection)
-		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
-	}
-	err := trial.restrict(ctx, api, params)
-	return err == nil && len(trial.nodes) == len(set.nodes)
 }
 
 // ClusterWarnings names the offline members of the hosts' clusters, and invalid limits.

@@ -163,7 +163,6 @@ func TestPlanVariants(t *testing.T) {
 	for want, p := range map[string]Plan{
 		"canaries/1/0: h3; hosts/1/0: a; voters/1/0: h1; away: h2": makePlan(hosts, Options{Canary: 1}),
 		"canaries/2/0: a h1; hosts/1/0: h2 h3":                     makePlan(hosts, Options{Canary: 2, Plain: true}),
-		"canaries/0/0: h3; hosts/0/0: a h1; away: h2":              makePlan(hosts, Options{Canary: 1}).LeaderOrdered(),
 	} {
 		if got := describe(p); got != want {
 			t.Errorf("got %s, want %s", got, want)

@@ -141,27 +141,6 @@ func Nodes(hosts []Host, nodes []fleet.NodeView) (among []fleet.NodeView) {
 	return among
 }
 
-// LeaderOrdered returns the plan for a command whose hosts the leader puts in order,
-// voters last: one command for the canaries and one for all others. The second then
-// continues without the client, and enforces its own error limit.
-func (p Plan) LeaderOrdered() Plan {
-	canaries := Phase{Name: Canaries}
-	rest := Phase{Name: Rest}
-	for _, phase := range p.Phases {
-		for _, h := range phase.Hosts {
-			h.Voter = false // otherwise Phase.Next would return one host at a time
-			if phase.Name == Canaries {
-				canaries.Hosts = append(canaries.Hosts, h)
-			} else {
-				rest.Hosts = append(rest.Hosts, h)
-			}
-		}
-	}
-
-	p.Phases = slices.DeleteFunc([]Phase{canaries, rest}, func(phase Phase) bool { return len(phase.Hosts) == 0 })
-	return p
-}
-
 // Stopped reports that a rollout did not continue after a phase.
 type Stopped struct {
 	Phase  string

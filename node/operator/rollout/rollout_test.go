@@ -4,9 +4,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-
-	"fleet/node/fleet"
-	"fleet/node/operator/targets"
 )
 
 func TestRoundsShareMaxErrors(t *testing.T) {
@@ -19,14 +16,5 @@ func TestRoundsShareMaxErrors(t *testing.T) {
 	want := [][2]int{{5, 2}, {5, 1}, {5, 0}}
 	if stopped, ok := errors.AsType[*Stopped](err); !ok || stopped.Failed != 3 || !slices.Equal(got, want) {
 		t.Errorf("hosts and allowed errors %v, %v; want %v, then a stop", got, err, want)
-	}
-}
-
-// Nodes must keep the voters last, because patching splits its result into consecutive rounds.
-func TestNodesKeepVotersLast(t *testing.T) {
-	p := makePlan([]Host{{ID: "a", Online: true, Voter: true, Leader: true}, {ID: "b", Online: true, Voter: true}, {ID: "c", Online: true}}, Options{})
-	got := targets.IDs(Nodes(p.LeaderOrdered().Phases[0].Hosts, []fleet.NodeView{{InstanceId: "a"}, {InstanceId: "b"}, {InstanceId: "c"}}))
-	if want := []string{"c", "b", "a"}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -20,13 +20,19 @@ func Attributes(old *fleet.DefinitionView, w *fleet.Window, owner string, now ti
 
 	// An unchanged schedule keeps counting from when it was set.
 	since := now.UTC().Format(time.RFC3339)
-	if old != nil && old.Version > 0 && !old.Removed {
+	exists := old != nil && old.Version > 0 && !old.Removed
+	if exists {
 		if was, err := window.Parse(old.Bytes()); err == nil && scheduleOf(was) == scheduleOf(w) {
 			since = old.Attributes[window.SinceAttribute]
 		}
 	}
 	if since != "" {
 		attributes[window.SinceAttribute] = since
+	}
+
+	// A stored window keeps its meaning.
+	if !exists || old.Attributes[window.TurnsAttribute] != "" {
+		attributes[window.TurnsAttribute] = "true"
 	}
 	return attributes
 }

@@ -112,6 +112,15 @@ func (t *Table) RecordInstance(node fleet.NodeID, boot, source string, now time.
 	h.observe(boot, source, now, t.window)
 }
 
+// ExpectInstance keeps the next RecordInstance from counting an instance as an agent start.
+func (t *Table) ExpectInstance(node fleet.NodeID, boot string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.instances[node]; h != nil {
+		h.boot = boot
+	}
+}
+
 // Starts returns how many agent starts were seen for a node in the last ten minutes.
 func (t *Table) Starts(node fleet.NodeID, now time.Time) int {
 	t.mu.Lock()

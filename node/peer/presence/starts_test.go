@@ -42,3 +42,17 @@ func TestStarts(t *testing.T) {
 		t.Errorf("%d starts are remembered", n)
 	}
 }
+
+func TestRequestedRebootsAreNotCrashes(t *testing.T) {
+	const node = fleet.NodeID("mi-0000000000000000a")
+	table, now := NewTable(time.Minute), time.Unix(1_800_000_000, 0)
+	for i := range 7 {
+		table.ExpectInstance(node, fmt.Sprint("boot", i))
+		table.RecordInstance(node, fmt.Sprint("boot", i), "10.0.0.1", now)
+	}
+	table.RecordInstance(node, "crashed", "10.0.0.1", now)
+
+	if n := table.Starts(node, now); n != 1 {
+		t.Errorf("got %d starts, want 1", n)
+	}
+}

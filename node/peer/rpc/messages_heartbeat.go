@@ -34,6 +34,8 @@ type HeartbeatRequest struct {
 
 	Capabilities fleet.CapabilitySet `msgpack:"ca,omitempty"`
 
+	Rebooted bool `msgpack:"rb,omitempty"` // the agent started after a reboot that a command requested
+
 	// Regular is set if the responder is one of the caller's usual voters, and may excuse it from heartbeats.
 	Regular bool `msgpack:"rg,omitempty"`
 }

@@ -210,6 +210,7 @@ func samples() []any {
 		&DrainStateResponse{Holds: holds},
 		&PatchStateResponse{Holds: holds},
 		&HoldsReport{Holds: holds},
+		&HeartbeatRequest{Boot: "b1", Rebooted: true},
 		&HostGroupsRequest{Command: command},
 		&HostGroupsResponse{Groups: []hosttemplate.Group{
 			{Selector: hosttemplate.Selector{"role=app"}, Members: []hosttemplate.Member{{Name: "app1", Address: "192.0.2.7"}}},

@@ -1,7 +1,9 @@
 package patchwire
 
-// A client that drives a rollout tells the voters how its commands belong together, in the field
-// PatchRun. A stored command from before feature level 7 has the same values only in its comment and
+// Until release 0.6.0, a client drove a rollout, and told the voters how its commands belong together, in the
+// field PatchRun. This file reads such commands, which stay stored.
+//
+// A stored command from before feature level 7 has the same values only in its comment and
 // parameters. Only this file knows that encoding, and it ignores the text of a command that has the field.
 //
 // Apply checks only the field. Package patchrun checks both forms.
@@ -10,7 +12,6 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
-	"fleet/node/ssm"
 )
 
 // These are tokens in stored commands, not messages. Never reword them.
@@ -28,18 +29,6 @@ const (
 type Position struct {
 	Run      fleet.CommandID // the run's first command; empty in that command itself
 	Canaries bool            // the command's hosts are the run's canaries
-}
-
-// Comment encodes p as a command's comment. It includes the description unless p.Canaries is set.
-func (p Position) Comment(description string) string {
-	comment := description
-	if p.Canaries {
-		comment = canaryToken
-	}
-	if p.Run != "" {
-		comment += runStart + string(p.Run) + runEnd
-	}
-	return comment
 }
 
 // PositionOf decodes a command's position. Use patchrun.FirstCommand to find the run that it really belongs to.
@@ -76,21 +65,4 @@ func OthersOf(c *fleet.Command, parameter func(c *fleet.Command, name string) []
 		}
 	}
 	return o
-}
-
-// Field returns the field PatchRun of a request. Only a run's first command lists the other hosts.
-func (p Position) Field(o Others) *ssm.PatchRunPart {
-	part := &ssm.PatchRunPart{Run: string(p.Run), Canaries: p.Canaries}
-	if p.Run == "" {
-		part.Later = idStrings(o.Later)
-		part.Offline = idStrings(o.Offline)
-	}
-	return part
-}
-
-func idStrings(hosts []fleet.NodeID) (ids []string) {
-	for _, id := range hosts {
-		ids = append(ids, string(id))
-	}
-	return ids
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 )
@@ -17,7 +18,7 @@ var patternForm = lazyregexp.New(`^[a-zA-Z0-9_.*?\[\]^-]{1,128}$`)
 // ParseFreeze reads and validates the stored form of a freeze.
 func ParseFreeze(content []byte) (*fleet.Freeze, error) {
 	f := new(fleet.Freeze)
-	if err := decode(content, f); err != nil {
+	if err := decode(content, f, document.MaxContent); err != nil {
 		return nil, err
 	}
 

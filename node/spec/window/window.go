@@ -44,12 +44,22 @@ func Encode[T fleet.Window | fleet.Freeze](v *T) ([]byte, error) { return json.M
 
 // Parse reads and validates the stored form of a window, except for its schedule, which
 // CalendarOf validates. Errors name the field.
-func Parse(content []byte) (*fleet.Window, error) { return ParseFor(content, nil) }
+func Parse(content []byte) (*fleet.Window, error) {
+	w := new(fleet.Window)
+	if err := decode(content, w, document.MaxContent); err != nil {
+		return nil, err
+	}
+	return w, Check(w)
+}
 
-// ParseFor is like Parse, but adds a target with the IDs in hosts, unless that is empty.
+// MaxRolloutContent limits a window that runs once and is not stored. A patch installation has the versions
+// and dates of its packages in it.
+const MaxRolloutContent = 160 << 10
+
+// ParseFor is like Parse, but also accepts such a window. It adds a target with the IDs in hosts, unless that is empty.
 func ParseFor(content []byte, hosts []string) (*fleet.Window, error) {
 	w := new(fleet.Window)
-	if err := decode(content, w); err != nil {
+	if err := decode(content, w, MaxRolloutContent); err != nil {
 		return nil, err
 	}
 	if len(hosts) > 0 {
@@ -62,9 +72,9 @@ func ParseFor(content []byte, hosts []string) (*fleet.Window, error) {
 	return w, Check(w)
 }
 
-func decode(content []byte, to any) error {
-	if len(content) > document.MaxContent {
-		return fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", len(content), document.MaxContent)
+func decode(content []byte, to any, limit int) error {
+	if len(content) > limit {
+		return fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", len(content), limit)
 	}
 	if err := wire.StrictJSON(content, to); err != nil {
 		return fleet.Errorf(fleet.Invalid, "invalid content: %v", err)

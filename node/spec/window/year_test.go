@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/document"
 	"fleet/node/fleet"
 )
 
@@ -26,7 +27,7 @@ func TestYear(t *testing.T) {
 		head, rest, _ := strings.Cut("{"+text, "\n")
 		want := strings.Fields(strings.NewReplacer("*", "", "~", "").Replace(rest))
 		var w fleet.Window
-		if err := decode([]byte(head), &w); err != nil {
+		if err := decode([]byte(head), &w, document.MaxContent); err != nil {
 			t.Fatal(err)
 		}
 		calendar, err := CalendarOf(&w, since)

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -60,7 +59,7 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 		install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
 		testcheck.NoError(t, err)
 
-		id, err := install.Detach(ctx, api, plan, limits)
+		id, err := install.Start(ctx, api, plan, limits)
 		testcheck.NoError(t, err)
 
 		ended, err := executions.Wait(ctx, api, id, func(*fleet.ExecutionView, error) {})
@@ -75,7 +74,7 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 	})
 }
 
-// A query, a script and patching each address every host of a full fleet. The hosts are enrolled
+// A query and a script each address every host of a full fleet. The hosts are enrolled
 // but have no agents, so this test only checks that the leader accepts each command.
 func TestCommandsListAFullFleet(t *testing.T) {
 	testcheck.Long(t)
@@ -83,8 +82,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		f := sim.New(t, 1, 0)
 		defer f.StopAll()
 		api, store := f.Client(), f.Nodes["n1"].Voter().Store()
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
+		ctx := t.Context()
 		fillFleet(t, api, store)
 
 		rows, err := query.Ask(ctx, api, fleet.QueryInventoryRequest{Query: "SELECT node FROM node", MaxRows: fleet.MaxHosts})
@@ -99,25 +97,9 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		_, err = script.Bind(ctx, api, hosts)
 		testcheck.NoError(t, err)
 
-		// A single patch command for all hosts does not, so patching sends rounds.
+		// A single patch command for all hosts does not; see TestDetachedPatchingOfAFullFleet.
 		_, err = run.Document(patchspec.Document, map[string][]string{"Operation": {patchspec.Scan}}, run.Options{}).Bind(ctx, api, hosts)
 		testcheck.Error(t, err, fleet.TooLarge, "the limit is")
-		set := patching.NewSet(hosts.Nodes, time.Now())
-		limits := rollout.Options{Plain: true, AtOnce: rollout.Portion{N: 10, Percent: true}} // Plain keeps offline hosts
-		plan, err := set.Plan(ctx, api, limits)
-		testcheck.NoError(t, err)
-		install, err := set.Prepare(ctx, api, patching.Options{}, patching.Installation{})
-		testcheck.NoError(t, err)
-
-		var got string
-		err = install.Run(ctx, api, plan, limits, rollout.Progress[patching.Host]{Sent: func(phase string, _ []rollout.Host, id string) {
-			c := store.Command(fleet.CommandID(id))
-			got = fmt.Sprintf("%d %s, %s at once", len(c.Targets), phase, c.MaxConcurrency)
-			cancel()
-		}})
-		if want := "5049 hosts (keep this client running to start 5050 more), 1009 at once"; got != want {
-			t.Errorf("first round: %q, %v; want %q", got, err, want)
-		}
 
 		script.Parameters()["commands"] = []string{"true"} // a short script makes the leader's delivery attempts cheaper
 		if sent, err := script.Send(t.Context(), api); err != nil || sent.TargetCount != fleet.MaxHosts-1 {

@@ -1,7 +1,7 @@
 package patching
 
-// A detached installation continues after the client exits. The client describes it as a
-// maintenance window with one task and no schedule, and asks the voters to run that once.
+// The client describes an installation as a maintenance window with one task and no schedule, and asks the
+// voters to run that once.
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/rollout"
@@ -28,12 +27,12 @@ const (
 	DefaultCanaryWatch = time.Minute
 )
 
-// taskName names the only task of a detached installation.
+// taskName names the only task of an installation.
 const taskName = "patch"
 
-// Detach hands a whole plan to the voters, and returns the ID of the run. Hosts that are
+// Start hands a whole plan to the voters, and returns the ID of the run. Hosts that are
 // offline take part, so that the run reports them.
-func (i *Installation) Detach(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (id string, _ error) {
+func (i *Installation) Start(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options) (id string, _ error) {
 	task, hosts := i.windowTask(plan, limits)
 
 	// Both steps fail with TooLarge if there are too many host IDs, and the retry below covers both.
@@ -53,7 +52,9 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 func (i *Installation) windowTask(plan rollout.Plan, limits rollout.Options) (fleet.WindowTask, []rollout.Host) {
 	task := fleet.WindowTask{Name: taskName, Patch: fleet.PatchInstall, Parameters: maps.Clone(i.params)}
 	delete(task.Parameters, "Operation") // the task sets it
-	delete(task.Parameters, "Format")    // the task's output should be human-readable
+	if !i.Followed {
+		delete(task.Parameters, "Format") // people read the task's output, instead of Follow
+	}
 	if i.Watch == DefaultWatch && i.CanaryWatch == DefaultCanaryWatch {
 		delete(task.Parameters, "WatchServices")
 	}
@@ -95,10 +96,10 @@ func (i *Installation) start(ctx context.Context, api *client.Client, task fleet
 	if err != nil {
 		return "", err
 	}
-	if len(content) > document.MaxContent {
+	if len(content) > window.MaxRolloutContent {
 		return "", fleet.Errorf(fleet.TooLarge, "the rollout's scripts, baseline, approval dates and %d host IDs total %s; the limit is %s",
-			hostCount, operator.Size(uint64(len(content))), operator.Size(document.MaxContent)).
-			WithHint("select fewer hosts, or omit --detach")
+			hostCount, operator.Size(uint64(len(content))), operator.Size(window.MaxRolloutContent)).
+			WithHint("select fewer hosts")
 	}
 
 	return api.SignalExecution(ctx, fleet.SignalExecutionRequest{
@@ -115,7 +116,7 @@ func hostIDs(hosts []rollout.Host) []fleet.NodeID {
 	return operator.Map(hosts, func(h rollout.Host) fleet.NodeID { return h.ID })
 }
 
-// IsDetached reports whether a run is an installation that Detach started.
+// IsDetached reports whether a run is an installation that Start began.
 func IsDetached(r fleet.ExecutionView) bool {
 	return r.Type == fleet.RolloutType && (len(r.Steps) == 0 || r.Steps[0].Task == taskName)
 }
