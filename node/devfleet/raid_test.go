@@ -264,6 +264,8 @@ func byAgent() map[string][]attack {
 			unary(rpc.MethodHostGroups, always(rpc.HostGroupsRequest{}))}},
 		rpc.MethodGoBack.Name: {{"of no association", refusedByMember,
 			unary(rpc.MethodGoBack, always(rpc.GoBackRequest{}))}},
+		rpc.MethodReportHolds.Name: {{"too many", refusedByLeader,
+			unary(rpc.MethodReportHolds, always(rpc.HoldsReport{Holds: make([]fleet.Hold, fleet.MaxHolds+1)}))}},
 		rpc.MethodDrainBegin.Name: {{"of no association", refusedByLeader,
 			unary(rpc.MethodDrainBegin, always(rpc.DrainBeginRequest{}))}},
 		rpc.MethodJobs.Name: {{"that its list does not name", harmless, func(ctx context.Context, r *raid, at endpoint) error {

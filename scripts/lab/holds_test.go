@@ -56,7 +56,7 @@ func TestHoldsBehindHaproxy(t *testing.T) {
 	n.typed(2, "fleet reboot host3 --yes --deliver-within 15s"+scripts).Has("waiting for host2: still drained")
 	n.typed(2, "fleet patch scan --label cluster=db")
 	n.typed(2, "fleet node drain host3").Has("waiting for host2: still drained")
-	n.typed(0, "fleet node show host2").Has(`out of service .*patch command \w+ \(services are down\).*association release`)
+	n.typed(0, "fleet node show host2").Has(`out of service .*patch command \w+ \(services that ran before.*association release`)
 	n.db[0].Sh("test -e /root/released && test ! -e /srv/serving").OK()
 
 	n.publish("db", "1.2")

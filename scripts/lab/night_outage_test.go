@@ -66,10 +66,11 @@ func TestNightDeadService(t *testing.T) {
 	n.publish("db", "1.1", "/bin/false")
 	n.publish("script", "lab-secure", "1.1", "true")
 	n.typed(0, "fleet window put night --duration 2m --all --patch --canary 0 --max-errors 1"+hooks)
-	n.typed(2, "fleet window run night").Has(`1 succeeded, 1 failed \(host.\), 2 not started`).Has("waiting for host.: services that ran before do not run: lab-db")
+	n.typed(2, "fleet window run night").Has(`1 succeeded, 1 failed \(host.\), 2 not started`).Has("waiting for host.: still drained: services that ran before do not run: lab-db")
 	n.until(n.desk, readMail, `(?s)host.: Failed\s+Cause: services that ran before do not run: lab-db.service \(failed\)\s+Changes: 2 upgraded \(lab-db.all 1.0 -> 1.1.*NotStarted.*host1: Success`)
-	n.typed(0, "fleet run --label cluster=db -- 'cat /root/log; true'").Has("undrain Failed")
-	n.hosts[0].Fleet("status").Has("patching host.: services that ran before")
+	n.typed(0, "fleet run --label cluster=db -- 'cat /root/log; true'").Has(`(?m)^ *(host.: )?drain$`)
+	n.typed(1, "fleet run --label cluster=db -- 'cat /root/log; true' | grep undrain")
+	n.hosts[0].Fleet("status").Has("patching host.: still drained: services that ran before")
 
 	n.typed(0, "fleet patch undo $(fleet patch report -o name) --only lab-db --dry-run").Has("uses the run's --before script")
 	n.typed(0, "fleet patch undo $(fleet patch report -o name) --watch 2s --yes").Has(`downgrade +lab-db.all +1.1 +1.0`).Has("2 hosts undone")
@@ -191,7 +192,7 @@ func TestNightCancelled(t *testing.T) {
 	n.typed(0, "fleet patch report -o name >run; fleet patch scan host2")
 	n.typed(2, "fleet patch install host2 --yes").Has("services that ran before do not run: lab-db")
 	n.typed(0, "fleet window put rest --duration 1h --node host3 --patch && fleet window run rest --detach")
-	n.until(n.desk, "fleet patch report --window rest", "host3 +Waiting +waiting for host2: services that ran before")
+	n.until(n.desk, "fleet patch report --window rest", "host3 +Waiting +waiting for host2: (still drained: )?services that ran before")
 
 	// The undo does not wait for a member whose agent is down.
 	n.typed(0, "fleet window stop $(fleet patch report --window rest -o name)")

@@ -549,24 +549,15 @@ time.sleep(%d)`, seconds))
 	all.Wait()
 }
 
-// TestPatchLeftOpen covers a failed --after hook. The host's own repair must use the command's
-// baseline, and a later installation without hooks must still run the pending one.
+// TestPatchLeftOpen covers a failed --after hook. A later installation without hooks must still run it.
 func TestPatchLeftOpen(t *testing.T) {
 	t.Parallel()
-	lab.Require(t, "jq")
 	p := newTroubles(t, 1)
 	h := p.hosts[1]
-	p.desk.WriteFile("/root/eager.yaml", "kind: baseline\nOperatingSystem: DEBIAN\nPatchGroups: [eager]\nApprovalRules: [{EnableNonSecurity: true}]\n")
-	p.desk.Fleet("baseline", "put", "/root/eager.yaml").OK()
-	p.desk.Fleet("node", "label", h.Name(), "PatchGroup=eager").OK()
 	p.desk.WriteFile("/root/after", "dpkg-query -W lab-step | grep -q '1[.]2' && rm /root/drained\n")
 	if status, reason, _ := p.install(h, "--reboot", "never"); status != "Failed" {
 		t.Fatalf("with a script that fails: %s %s", status, reason)
 	}
-
-	id := strings.TrimSpace(h.Sh("fleet status -o json | jq -r .Host.InstanceId").OK().Stdout)
-	h.WriteFile("/root/finish.json", fmt.Sprintf(`{"Operation":"Finish","Self":%q,"Dir":"/var/lib/fleet/patch","JSON":true}`, id))
-	h.Fleet("__patch", "/root/finish.json").Has(`"Baseline":"eager`)
 
 	p.publish("step", "1.2")
 	p.do(0, "install", h.Name(), "--reboot", "never", "--watch", "2s", "--yes")

@@ -67,10 +67,7 @@ Examples:
 }
 
 func holdFlags() []cli.Flag {
-	return cmdenv.Flags([]cli.Flag{
-		cmdenv.Opt.DryRun.Define("list the hosts without changing them"),
-		cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
-	}, cmdenv.OutputFlag(), cmdenv.ClientFlags())
+	return cmdenv.Flags(cmdenv.YesFlag("do not ask for confirmation for many hosts"), cmdenv.OutputFlag(), cmdenv.ClientFlags())
 }
 
 func nodeDrain(env *cmdenv.Env, c *cli.Context) error {
@@ -124,7 +121,15 @@ func sendToNodes(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 	if err != nil {
 		return err
 	}
-	return remoterun.Launch(env, c, api, command)
+	if err := env.ConfirmMany(c, len(command.Nodes)); err != nil {
+		return err
+	}
+
+	results, err := command.SendAndWait(c.Context, api)
+	if err != nil {
+		return err
+	}
+	return remoterun.PrintOutcomes(env, c, results)
 }
 
 // holdsText says who keeps a host out of service, why and since when.

@@ -1,16 +1,11 @@
 package statecmd
 
 import (
-	"cmp"
-	"fmt"
-	"io"
-
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cli/display"
-	"fleet/node/fleet"
+	"fleet/node/cli/remoterun"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 )
@@ -25,20 +20,5 @@ func stateRelease(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-
-	var exit error
-	var names []string
-	for _, result := range results {
-		names = append(names, result.Name)
-		if result.Status != fleet.Success.Details() {
-			exit = cmdenv.ExitError(cmdenv.ExitSome)
-		}
-	}
-
-	table := func(w io.Writer) {
-		for _, result := range results {
-			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(result.Name), display.EscapeCell(cmdenv.FirstOf(result.Reason, result.Status)))
-		}
-	}
-	return cmp.Or(env.Print(c, cmdenv.Result{Value: results, Names: names, Table: table}), exit)
+	return remoterun.PrintOutcomes(env, c, results)
 }

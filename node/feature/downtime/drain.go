@@ -65,6 +65,9 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 		return nil, err
 	}
 	v := store.Snapshot().View
+	if req.Association == "" && req.Command == "" {
+		return nil, fleet.Errorf(fleet.Denied, "the request names no association or command")
+	}
 	if req.Association != "" && v.Newest(fleet.AssociationType, req.Association) == nil {
 		return nil, fleet.Errorf(fleet.Denied, "the association was removed")
 	}

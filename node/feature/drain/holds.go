@@ -24,6 +24,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/filelock"
 	"fleet/node/lib/private"
+	"fleet/node/lib/shorten"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/hookscript"
 )
@@ -122,7 +123,7 @@ func (h *Hold) Summary() fleet.Hold {
 	case h.Run != "":
 		s.Reason = "in progress"
 	case h.Failure != "":
-		s.Reason = h.Failure
+		s.Reason = shorten.Text(h.Failure, fleet.MaxHoldReason)
 	case h.Waiting:
 		s.Reason = "finished"
 	default:

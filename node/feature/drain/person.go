@@ -1,6 +1,6 @@
 package drain
 
-// This file runs the steps of "fleet node drain" and "fleet node release".
+// This file runs the steps of "fleet node drain" and "fleet node release". Their stdout is only the result.
 
 import (
 	"cmp"
@@ -34,7 +34,7 @@ func scriptInput(t *runcmd.Task, name string) Script {
 }
 
 func (p *Part) scriptsFor(t *runcmd.Task) Scripts {
-	return hookscript.Runner{Tools: &pkgtool.Tools{Log: t.Stdout, Windows: pkgtool.ThisWindows()}, Dir: p.Dir}
+	return hookscript.Runner{Tools: &pkgtool.Tools{Log: t.Stderr, Windows: pkgtool.ThisWindows()}, Dir: p.Dir}
 }
 
 func (p *Part) drainStep(ctx context.Context, t *runcmd.Task) error {

@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet/node/feature/drain"
 	"fleet/node/fleet"
+	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
 )
 
@@ -149,9 +151,10 @@ func (w *worker) endHolds(ctx context.Context, ended *Run) error {
 // whyUnfit returns why the host's services or packages keep it out of service, or "".
 func (w *worker) whyUnfit(ctx context.Context) string {
 	down, err := w.servicesLeftDown(ctx, w.saved.recheckPeriod())
+	down = textlist.Union(w.report.Stopped, down)
 	switch {
-	case len(down) > 0 || len(w.report.Stopped) > 0:
-		return "services are down"
+	case len(down) > 0:
+		return patchspec.ServicesDown + strings.Join(down, ", ")
 	case err != nil:
 		return "the services could not be checked"
 	case w.order.RebootOnly:

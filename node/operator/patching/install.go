@@ -38,8 +38,9 @@ type Installation struct {
 	// Followed must be set for Follow, which reads the hosts' reports from their output.
 	Followed bool
 
-	set    *Set                // the hosts, and their reports
-	params map[string][]string // of the patch document
+	set     *Set                // the hosts, and their reports
+	params  map[string][]string // of the patch document
+	timeout time.Duration       // on each host; 0 for the default
 }
 
 // Prepare resolves the options of an installation.
@@ -68,6 +69,7 @@ func (set *Set) Prepare(ctx context.Context, api *client.Client, o Options, i In
 	params["WatchServices"] = run.Seconds(i.Watch)
 	i.set = set
 	i.params = params
+	i.timeout = o.Timeout
 
 	// The notes are about the hosts that remain, and are added even after an error.
 	err = set.restrict(ctx, api, params)

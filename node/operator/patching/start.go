@@ -4,6 +4,7 @@ package patching
 // voters to run that once.
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"maps"
@@ -26,6 +27,9 @@ const (
 	DefaultWatch       = 10 * time.Second
 	DefaultCanaryWatch = time.Minute
 )
+
+// defaultTimeout is that of the patch document.
+const defaultTimeout = 30 * time.Minute
 
 // taskName names the only task of an installation.
 const taskName = "patch"
@@ -92,7 +96,7 @@ func (i *Installation) retryPacked(ctx context.Context, api *client.Client, task
 // start asks the voters to run a task, and returns the ID of the run. packed is nil if the task
 // lists its own targets.
 func (i *Installation) start(ctx context.Context, api *client.Client, task fleet.WindowTask, hostCount int, packed []byte) (string, error) {
-	content, err := window.Encode(&fleet.Window{Duration: window.MaxDuration.String(), Tasks: []fleet.WindowTask{task}})
+	content, err := window.Encode(&fleet.Window{Duration: i.duration(hostCount).String(), Tasks: []fleet.WindowTask{task}})
 	if err != nil {
 		return "", err
 	}
@@ -110,6 +114,16 @@ func (i *Installation) start(ctx context.Context, api *client.Client, task fleet
 		Role:              i.Role,
 		Comment:           i.Reason,
 	})
+}
+
+// duration returns for how long a run may start hosts. If someone waits for it, that is only as long as its
+// hosts could take one after another. A cluster that is repaired hours later must not be patched by surprise.
+func (i *Installation) duration(hosts int) time.Duration {
+	if !i.Followed {
+		return window.MaxDuration
+	}
+	perHost := run.PatchDelivery + cmp.Or(i.timeout, defaultTimeout)
+	return min(run.PatchDelivery+time.Duration(hosts-1)*perHost, window.MaxDuration).Round(time.Minute)
 }
 
 func hostIDs(hosts []rollout.Host) []fleet.NodeID {

@@ -285,6 +285,11 @@ func (c *Command) Run(ctx context.Context, api *client.Client, on targets.Select
 	if _, err := c.Bind(ctx, api, hosts); err != nil {
 		return nil, err
 	}
+	return c.SendAndWait(ctx, api)
+}
+
+// SendAndWait sends a bound command, and returns each host's result with the start of its output.
+func (c *Command) SendAndWait(ctx context.Context, api *client.Client) (results []fleet.InvocationEvent, err error) {
 	sent, err := c.Send(ctx, api)
 	if err != nil {
 		return nil, err

@@ -40,6 +40,9 @@ func TestAttributes(t *testing.T) {
 		if c.wantOwner != "" {
 			want[fleet.OwnerAttribute] = c.wantOwner
 		}
+		if c.old != &old { // a stored window keeps its meaning
+			want[window.TurnsAttribute] = "true"
+		}
 		got := Attributes(c.old, &c.w, c.owner, clock)
 		if !maps.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/drain"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
 	"fleet/node/feature/inventory"
@@ -26,7 +27,7 @@ func TestDescriptorsMatchPlugins(t *testing.T) {
 	for _, more := range []runcmd.Plugins{
 		new(sessionbroker.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(upgradestep.Upgrader).Plugins(),
 		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(), new(hardening.Part).Plugins(),
-		new(softwarepkg.Part).Plugins(),
+		new(softwarepkg.Part).Plugins(), new(drain.Part).Plugins(),
 	} {
 		maps.Copy(plugins, more)
 	}
