@@ -28,8 +28,8 @@ const (
 	DefaultCanaryWatch = time.Minute
 )
 
-// defaultTimeout is that of the patch document.
-const defaultTimeout = 30 * time.Minute
+// defaultTimeout is the longest default of any version of the patch document.
+const defaultTimeout = 2 * time.Hour
 
 // taskName names the only task of an installation.
 const taskName = "patch"
