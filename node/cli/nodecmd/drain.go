@@ -48,8 +48,8 @@ Examples:
 func nodeReleaseCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "release", ArgsUsage: "NODE...", Usage: "return drained hosts to service",
-		Description: `Returns hosts to service that a person, or a failed patch run, reboot or association,
-has taken out. "fleet node show" lists who holds a host.
+		Description: `Returns hosts to service that you, or a failed patch run, reboot or association,
+have taken out. "fleet node show" lists who holds a host.
 
 The host runs the --after script of each holder, and then each --health script. If
 one fails, the host stays drained. A change that is still in progress keeps the host
@@ -61,6 +61,7 @@ Examples:
 		Flags: cmdenv.Flags([]cli.Flag{
 			patchflags.Opt.After.Define("run the script `FILE` instead of the stored --after scripts"),
 			patchflags.Opt.Health.Define("require the script `FILE` to pass instead of the stored --health scripts"),
+			opt.Holder.Define("also end the hold of the person `NAME`"),
 			opt.Force.Define("skip the health checks, and release the host even if an --after script fails"),
 		}, holdFlags()),
 	}, cmdenv.MinArgs(1), nodeRelease)
@@ -92,7 +93,7 @@ func nodeRelease(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	command, err := run.Release(after, health, opt.Force.Get(c))
+	command, err := run.Release(opt.Holder.Get(c), after, health, opt.Force.Get(c))
 	if err != nil {
 		return err
 	}
@@ -127,6 +128,9 @@ func sendToNodes(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 
 	results, err := command.SendAndWait(c.Context, api)
 	if err != nil {
+		if c.Context.Err() != nil {
+			env.Say("the hosts continue; follow them with: fleet command attach last")
+		}
 		return err
 	}
 	return remoterun.PrintOutcomes(env, c, results)

@@ -11,5 +11,5 @@ var opt = flagdef.Bind[struct {
 
 	Address, Binary flagdef.List
 
-	Description, Expires, Name, Reason, Replaces, Search, Status, TokenFile flagdef.String
+	Description, Expires, Holder, Name, Reason, Replaces, Search, Status, TokenFile flagdef.String
 }]()

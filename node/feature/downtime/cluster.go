@@ -204,7 +204,7 @@ func (s *survey) describeAbsence(id fleet.NodeID) string {
 	a := s.answers[id]
 	switch {
 	case len(a.Holds) > 0:
-		return "it is out of service for " + a.Holds[0].Holder()
+		return "it is out of service for " + a.Holds[0].String()
 	case !a.up:
 		return "it is down"
 	case a.Drained: // it runs release 0.6.0, which reports no holds

@@ -41,6 +41,7 @@ func (g *Gate) recordHolds(ctx context.Context, peer identity.Peer, req *rpc.Hol
 			notes = append(notes, endNote(c))
 		}
 	}
+	g.wakeMonitor() // the host's other conditions may have changed too
 	return new(rpc.Empty), g.host.SetConditions(ctx, notes)
 }
 

@@ -118,18 +118,27 @@ func (h *Hold) takeScripts(newer *Hold) {
 
 // Summary returns what other hosts and users see of the hold.
 func (h *Hold) Summary() fleet.Hold {
-	s := fleet.Hold{Kind: h.Kind, Owner: h.Owner, Since: fleet.InstantOf(h.Since.UnixNano()), Failed: h.Failure != ""}
+	var state string
 	switch {
 	case h.Run != "":
-		s.Reason = "in progress"
+		state = "in progress"
 	case h.Failure != "":
-		s.Reason = shorten.Text(h.Failure, fleet.MaxHoldReason)
+		state = h.Failure
 	case h.Waiting:
-		s.Reason = "finished"
-	default:
-		s.Reason = h.Reason
+		state = "finished"
 	}
-	return s
+
+	reason := cmp.Or(h.Reason, state)
+	if h.Reason != "" && state != "" {
+		reason = shorten.Text(h.Reason, fleet.MaxHoldReason/2) + "; " + state
+	}
+	return fleet.Hold{
+		Kind:   h.Kind,
+		Owner:  h.Owner,
+		Since:  fleet.InstantOf(h.Since.UnixNano()),
+		Reason: shorten.Text(reason, fleet.MaxHoldReason),
+		Failed: h.Failure != "" && h.Run == "",
+	}
 }
 
 // record is the content of holdsFile.
@@ -212,7 +221,7 @@ func (hs Holds) Any() bool {
 	return err == nil && len(holds) > 0
 }
 
-const unfinishedDrain = "the --before script has not succeeded"
+const failedDrain = "the --before script failed"
 
 // Take stores a hold and runs its before script. The hold stays even if that fails.
 func (hs Holds) Take(ctx context.Context, h Hold, scripts Scripts) error {
@@ -222,24 +231,25 @@ func (hs Holds) Take(ctx context.Context, h Hold, scripts Scripts) error {
 			return err
 		}
 
-		// The hold must be durable first, or a crash could leave the host out of service unnoticed. A person
-		// does not call Return after a failure, so their hold counts as failed until the script has succeeded.
-		byPerson := h.Kind == fleet.HoldByPerson
-		if byPerson && h.Before.Text != "" {
-			stored.Failure = unfinishedDrain
-		}
+		// The hold must be durable first, or a crash could leave the host out of service unnoticed.
 		if err := hs.save(r); err != nil {
 			return err
 		}
+		if err = scripts.Run(ctx, hookscript.Before, h.Before.Text); err != nil {
+			err = fmt.Errorf("the --before script failed: %w", err)
+		}
+		if h.Kind != fleet.HoldByPerson {
+			return err
+		}
 
-		if err := scripts.Run(ctx, hookscript.Before, h.Before.Text); err != nil {
-			return fmt.Errorf("the --before script failed: %w", err)
-		}
-		if stored.Failure == unfinishedDrain && h.Before.Text != "" {
+		// A person's command ends here, and does not call Return.
+		stored.Run = ""
+		if err != nil {
+			stored.Failure = failedDrain
+		} else if stored.Failure == failedDrain && h.Before.Text != "" {
 			stored.Failure = ""
-			return hs.save(r)
 		}
-		return nil
+		return errors.Join(err, hs.save(r))
 	})
 }
 

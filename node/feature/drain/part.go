@@ -17,8 +17,9 @@ import (
 const (
 	hedgeTime = 5 * time.Second
 
-	reportRetry = 5 * time.Second // doubles up to reportAgain
-	reportAgain = time.Hour       // the voters may have been restored from a backup
+	reportRetry    = time.Second // doubles up to maxReportRetry
+	maxReportRetry = time.Minute
+	reportAgain    = time.Hour // the voters may have been restored from a backup
 )
 
 // Host is the host that a Part runs on.
@@ -45,7 +46,9 @@ type Part struct {
 
 	followers []func(context.Context)
 
-	reporting sync.Mutex // keeps the reports in order
+	reporting chan struct{} // semaphore that keeps the reports in order, and guards:
+	reported  []fleet.Hold
+	confirmed bool // the leader has stored the last report
 
 	mu     sync.Mutex               // guards what follows
 	asking map[fleet.CommandID]bool // the commands of people that have or ask for a turn
@@ -53,7 +56,13 @@ type Part struct {
 
 // New returns the Part of a host.
 func New(h Host) *Part {
-	p := &Part{host: h, log: h.Log("drain"), changed: make(chan struct{}, 1), asking: map[fleet.CommandID]bool{}}
+	p := &Part{
+		host:      h,
+		log:       h.Log("drain"),
+		changed:   make(chan struct{}, 1),
+		reporting: make(chan struct{}, 1),
+		asking:    map[fleet.CommandID]bool{},
+	}
 	p.Holds = Holds{Dir: h.File(DirName), Now: h.Now, Changed: p.Notice}
 	return p
 }
@@ -89,10 +98,10 @@ func (p *Part) Run(ctx context.Context) error {
 			if current := stored.summaries(); mustReport || !slices.Equal(current, seen) {
 				seen = current
 				p.updateFollowers(ctx)
-				if err := p.report(ctx); err != nil {
+				if err := p.report(ctx, mustReport); err != nil {
 					p.log.Debug("failed to report the holds", "err", err)
 					due = time.After(retry)
-					retry = min(2*retry, reportAgain)
+					retry = min(2*retry, maxReportRetry)
 				} else {
 					due = time.After(reportAgain)
 					retry = reportRetry
@@ -117,16 +126,26 @@ func (p *Part) updateFollowers(ctx context.Context) {
 	}
 }
 
-// report sends the current holds to the leader, which keeps them for all views of the host.
-func (p *Part) report(ctx context.Context) error {
-	p.reporting.Lock()
-	defer p.reporting.Unlock()
+// report sends the current holds to the leader, which keeps them for all views of the host. Unless again
+// is set, it does not repeat the last report.
+func (p *Part) report(ctx context.Context, again bool) error {
+	select {
+	case p.reporting <- struct{}{}:
+		defer func() { <-p.reporting }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 
 	holds, err := p.Summaries()
 	if err != nil {
 		return err
 	}
+	if !again && p.confirmed && slices.Equal(holds, p.reported) {
+		return nil
+	}
+
 	_, err = rpc.CallAnyVoter(ctx, rpc.MethodReportHolds, p.host.RPC(), p.host.Voters(), hedgeTime, &rpc.HoldsReport{Holds: holds})
+	p.reported, p.confirmed = holds, err == nil
 	return err
 }
 

@@ -28,6 +28,9 @@ func (p *Part) Plugins() runcmd.Plugins {
 	}
 }
 
+// personOf names the sender of a command. No signature covers the name, so it only prevents accidents.
+func personOf(t *runcmd.Task) string { return cmp.Or(string(t.Operator), "an operator") }
+
 func scriptInput(t *runcmd.Task, name string) Script {
 	lines, _ := document.Strings(t.Step.Inputs[name])
 	return NewScript(lines, string(t.Command))
@@ -41,7 +44,8 @@ func (p *Part) drainStep(ctx context.Context, t *runcmd.Task) error {
 	reason, _ := t.Step.Inputs["reason"].(string)
 	hold := Hold{
 		Kind:   fleet.HoldByPerson,
-		Owner:  cmp.Or(string(t.Operator), "an operator"),
+		Owner:  personOf(t),
+		Run:    t.Command,
 		Reason: reason,
 		Before: scriptInput(t, "before"),
 		After:  scriptInput(t, "after"),
@@ -72,7 +76,7 @@ func (p *Part) awaitTurn(ctx context.Context, t *runcmd.Task) error {
 		p.setAsking(t.Command, false)
 
 		if resp.Broken {
-			return fmt.Errorf("not drained, because its cluster is waiting for %s", resp.Wait)
+			return fmt.Errorf("not drained, because its cluster is waiting for %s; try again when that member is back", resp.Wait)
 		}
 		if !PauseBeforeRetry(ctx) {
 			return context.Cause(ctx)
@@ -94,11 +98,18 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 	forced := strings.EqualFold(force, "true")
 	after, health := scriptInput(t, "after"), scriptInput(t, "health")
 
-	var changing []string
+	holder, _ := t.Step.Inputs["holder"].(string)
+
+	var remaining []string // why each of the other holds stays
 	releases := func(h *Hold) bool {
-		// An owner finishes its own change, even an interrupted one, unless it has lost its record of that.
-		if h.Run != "" && (!forced || p.host.Running(h.Run)) {
-			changing = append(changing, h.Summary().Holder())
+		// Other work finishes its own change, even an interrupted one, unless it has lost its record of that.
+		byPerson := h.Kind == fleet.HoldByPerson
+		switch {
+		case h.Run != "" && (p.host.Running(h.Run) || !byPerson && !forced):
+			remaining = append(remaining, h.Summary().Holder()+" is changing the host")
+			return false
+		case byPerson && !h.Waiting && h.Owner != personOf(t) && h.Owner != holder:
+			remaining = append(remaining, fmt.Sprintf("%s holds it; to end that hold, add --holder %s", h.Summary(), h.Owner))
 			return false
 		}
 		h.After = cmp.Or(after, h.After)
@@ -122,8 +133,8 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 		return fmt.Errorf("%s%w", fleet.ReasonDrained, err)
 	case err != nil:
 		return err
-	case len(changing) > 0:
-		return fmt.Errorf("%s%s is changing the host, and returns it afterward", fleet.ReasonDrained, changing[0])
+	case len(remaining) > 0:
+		return fmt.Errorf("%s%s", fleet.ReasonDrained, remaining[0])
 	}
 	fmt.Fprintln(t.Stdout, "in service")
 	return nil
@@ -132,7 +143,7 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 // publish makes all views show the holds before the step ends.
 func (p *Part) publish(ctx context.Context, t *runcmd.Task) {
 	p.updateFollowers(ctx)
-	if err := p.report(ctx); err != nil {
+	if err := p.report(ctx, false); err != nil {
 		fmt.Fprintln(t.Stderr, "the voters do not know of this change yet:", err) // Run tries again
 	}
 }

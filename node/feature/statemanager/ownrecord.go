@@ -49,8 +49,13 @@ func (a *Assigner) ownRecord(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 // OwnRecord returns this host's name and labels. For a scheduled run, a copy is enough if it is
 // as new as the list of associations.
 func (rec *Reconciler) OwnRecord(ctx context.Context, scheduled bool) (*rpc.OwnRecord, error) {
-	rec.asking.Lock()
-	defer rec.asking.Unlock()
+	select {
+	case rec.asking <- struct{}{}:
+		defer func() { <-rec.asking }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+
 	rec.mu.Lock()
 	list := rec.list
 	rec.mu.Unlock()

@@ -83,7 +83,7 @@ type Reconciler struct {
 	goingBack  chan struct{} // wakes followSlots, because the host may need a slot
 	confirming chan struct{} // semaphore that serializes ConfirmRecordingPolicies
 
-	asking sync.Mutex // serializes OwnRecord
+	asking chan struct{} // semaphore that serializes OwnRecord
 
 	disk     sync.RWMutex // locked to remove files, read-locked to write a record
 	unstored bool         // the list is not on disk; only follow uses this
@@ -126,6 +126,7 @@ func New(host Host, inv Inventory, holds *drain.Part) *Reconciler {
 		send:       make(chan struct{}, 1),
 		goingBack:  make(chan struct{}, 1),
 		confirming: make(chan struct{}, 1),
+		asking:     make(chan struct{}, 1),
 
 		busy:      map[string]*activity{},
 		slots:     map[string]backSlot{},

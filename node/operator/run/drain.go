@@ -28,14 +28,18 @@ func Drain(reason string, before, after, health []string) (*Command, error) {
 	return holdCommand(document.Drain, parameters)
 }
 
-// Release returns a command that ends the holds of hosts. after and health replace the stored scripts, unless
-// they are empty. With force, the holds end without a health check, and even if a script fails.
-func Release(after, health []string, force bool) (*Command, error) {
+// Release returns a command that ends the holds of hosts, except those of other people than the caller and holder.
+// after and health replace the stored scripts, unless they are empty. With force, the holds end without a
+// health check, and even if a script fails.
+func Release(holder string, after, health []string, force bool) (*Command, error) {
 	if force && len(health) > 0 {
 		return nil, operator.Usagef("--force cannot be used with --health")
 	}
 
 	parameters := map[string][]string{"After": after, "Health": health}
+	if holder != "" {
+		parameters["Holder"] = []string{holder}
+	}
 	if force {
 		parameters["Force"] = []string{strconv.FormatBool(force)}
 	}

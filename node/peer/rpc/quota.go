@@ -33,7 +33,7 @@ var (
 	permitQuota = Quota{"patch permits", quota.Rate{PerSecond: 1, Burst: 20}}
 
 	// A report of holds can write a log entry too, and each change with drain scripts causes two or three.
-	holdQuota = Quota{"holds", quota.Rate{PerSecond: 0.2, Burst: 30}}
+	holdQuota = Quota{"holds", quota.Rate{PerSecond: 1, Burst: 60}}
 
 	// A search reads all advisories of a release. A host needs one for each patch step, and
 	// retries for 18 seconds.
