@@ -195,8 +195,10 @@ func TestPatches(t *testing.T) {
 	p.same("installed", p.do(2, "install", "host2", "--before", "/root/before", "--after", "/root/after", "--watch", "2s", "--yes").states("host2"), map[string]string{
 		"held": "Missing", "needs": "Failed", "script": "Failed", "preinst": "Failed", "rejected": "InstalledOther", "plain": "InstalledOther",
 	})
-	sick.Sh("! test -e /root/drained && test $(wc -l </root/served) = 1 && test -e /etc/lab-asks.conf.dpkg-dist && grep -q 'by hand' /etc/lab-asks.conf").OK()
+	sick.Sh("test -e /root/drained && test -e /etc/lab-asks.conf.dpkg-dist && grep -q 'by hand' /etc/lab-asks.conf").OK()
 	sick.Sh("dpkg -P --force-all lab-script lab-preinst lab-needs; dpkg --audit").OK()
+	p.do(0, "scan", "host2")
+	sick.Sh("! test -e /root/drained && test $(wc -l </root/served) = 1").OK()
 
 	// A host whose --after hook failed stays drained until a later command runs the hook successfully.
 	p.desk.WriteFile("/root/after", "test -e /root/mended\n")

@@ -65,7 +65,11 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 	if seesExecution {
 		view.Window = r.Window()
 		view.Operator = r.Execution.Owner
-		view.Reason = sc.RunReason(r.Execution)
+
+		// The reason of an incomplete rollout only counts its hosts again.
+		if r.Execution.Type != fleet.RolloutType || r.Execution.Status != fleet.ExecutionIncomplete {
+			view.Reason = sc.RunReason(r.Execution)
+		}
 	}
 	if r.Expired(store.View) {
 		const expired = "the results of its hosts have expired, see fleet patch history --packages"

@@ -183,6 +183,12 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 		}
 	}
 
+	if r.hasOnlyCanaries(v) {
+		for i := range all {
+			all[i].Canary = all[i].Canary || all[i].Outcome == fleet.PatchFailed
+		}
+	}
+
 	// Add the hosts that have no command.
 	outcome := fleet.PatchNotStarted
 	if r.Ended == 0 {
@@ -213,6 +219,15 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 		}
 	}
 	return all
+}
+
+// hasOnlyCanaries reports whether all hosts of a rollout are canaries. Its only step is then not marked as theirs.
+func (r *Run) hasOnlyCanaries(v state.View) bool {
+	if r.Execution == nil || r.Execution.Type != fleet.RolloutType || len(r.Commands) != 1 {
+		return false
+	}
+	tasks, _ := engine.InstallTasks(v, r.Execution)
+	return len(tasks) == 1 && tasks[0].CanaryHosts != nil
 }
 
 // Expired reports whether some commands of the run have been deleted.

@@ -8,12 +8,13 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
 	"fleet/node/operator/executions"
 	"fleet/node/operator/rollout"
-	"fleet/node/operator/run"
 )
 
 // Follow waits for a run that Start has begun with the same plan. If the run ends early, as after a failed
@@ -80,13 +81,9 @@ func (f *follower) followStep(ctx context.Context, step fleet.StepView) error {
 	if step.CommandId == "" {
 		return nil
 	}
-	targeted, err := run.Present(ctx, f.api, step.CommandId)
+	inCommand, err := f.targetsOf(ctx, step.CommandId)
 	if err != nil {
 		return err
-	}
-	inCommand := map[fleet.NodeID]bool{}
-	for _, host := range targeted.Sorted() {
-		inCommand[host.InstanceId] = true
 	}
 
 	f.hosts = nil
@@ -118,6 +115,29 @@ func (f *follower) followStep(ctx context.Context, step fleet.StepView) error {
 		}
 		f.progress.Finished(h)
 	})
+}
+
+// targetsOf returns the hosts of one of the run's commands. It waits out an outage, because voters are patched too.
+func (f *follower) targetsOf(ctx context.Context, command fleet.CommandID) (map[fleet.NodeID]bool, error) {
+	const retryPause = 2 * time.Second
+	req := fleet.DescribePatchRunsRequest{RunId: f.set.RunID}
+
+	runs, err := Runs(ctx, f.api, req)
+	for began := time.Now(); err != nil && executions.Transient(err) && time.Since(began) < maxRollout; {
+		if !sleep.For(ctx, retryPause) {
+			return nil, context.Cause(ctx)
+		}
+		runs, err = Runs(ctx, f.api, req)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	targets := map[fleet.NodeID]bool{}
+	for _, host := range runs[0].Hosts {
+		targets[host.InstanceId] = host.CommandId == command
+	}
+	return targets, nil
 }
 
 // whyStopped returns *rollout.Stopped if a run has left hosts without a command, or a canary has failed.
