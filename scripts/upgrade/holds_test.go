@@ -46,8 +46,8 @@ func TestDrainedHostStaysDrained(t *testing.T) {
 	awaitDrained("previous")
 
 	restart("this")
-	_, err = w.fleet("this", strings.Fields("state put motd --node h4 --before "+drain+" --after "+w.write("in.sh", "printf in >"+balancer)+" -- true")...)
-	check(t, err)
+	other := w.write("in.sh", "printf in >"+balancer)
+	w.mustFleet("this", "state", "put", "motd", "--node", "h4", "--before", drain, "--after", other, "--", "true")
 	wantBalancer("after the upgrade, and another association's change", "out")
 
 	restart("previous")
@@ -56,7 +56,9 @@ func TestDrainedHostStaysDrained(t *testing.T) {
 
 	w.mustFleet("previous", "state", "rm", "motd")
 	w.exchange(rand.New(rand.NewPCG(1, 0)), w.hosts, "this")
-	w.await("the hold to be shown", func() bool { return strings.Contains(string(w.mustFleet("this", "node", "show", "h4")), "association app") })
+	w.await("the hold to be shown", func() bool {
+		return strings.Contains(string(w.mustFleet("this", "node", "show", "h4")), "association app")
+	})
 	check(t, os.Remove(broken))
 	w.mustFleet("this", "node", "release", "h4")
 	wantBalancer("after the release", "in")

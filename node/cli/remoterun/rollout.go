@@ -142,7 +142,9 @@ func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client, comm
 	var missingOutput error
 	var idle []rollout.Host
 	for {
-		answers, err := sendForAnswers(env, c, api, on(canaries))
+		first := on(canaries)
+		first.NoteLaterHosts(FoldHosts(rest))
+		answers, err := sendForAnswers(env, c, api, first)
 		if errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) {
 			missingOutput = err
 		} else if err != nil {

@@ -256,7 +256,8 @@ func (r *returning) trialIsDue() bool {
 }
 
 func (r *returning) stillSick(culprit *Hold, err error) error {
-	return fmt.Errorf("%s: %w; if it can pass only in service, run fleet node release", r.describe(culprit, "the health check", "still fails"), err)
+	failure := r.describe(culprit, "the health check", "still fails")
+	return fmt.Errorf("%s: %w; if it can pass only in service, run fleet node release", failure, err)
 }
 
 // putInService runs steps 4 and 5.

@@ -244,7 +244,8 @@ func TestHeldHostIsNeverInService(t *testing.T) {
 				case working[owner]:
 					delete(working, owner)
 					dies := random.IntN(4) == 0
-					if _, err := h.try(ctx, Attempt{Own: owner, Repaired: true, Resumes: dies}); errors.Is(err, context.DeadlineExceeded) && dies {
+					_, err := h.try(ctx, Attempt{Own: owner, Repaired: true, Resumes: dies})
+					if errors.Is(err, context.DeadlineExceeded) && dies {
 						working[owner] = true
 						testcheck.NoError(t, h.Recover(t.Context()))
 					}

@@ -145,7 +145,8 @@ func TestRebootKeepsTroubleOfInstallation(t *testing.T) {
 	same(t, "trouble after the reboot", h.savedState().Trouble, "db is broken")
 
 	// Release 0.6.0 wrote this state.
-	h.write("/state/state.json", `{"Trouble": "drained", "Open": {"Order": {"Command": "c", "After": ["true"]}, "Drained": true, "Failed": true}}`)
+	h.write("/state/state.json",
+		`{"Trouble": "drained", "Open": {"Order": {"Command": "c", "After": ["true"]}, "Drained": true, "Failed": true}}`)
 	h.scriptsRun()
 	o := rebootOrder(h)
 	_, restart := h.run(o, "")

@@ -26,7 +26,8 @@ const maxRollout = 24 * time.Hour
 
 // sendAndWait scans nodes, and records their reports as they arrive. If one command would be too large, it
 // sends several. The request lists the hosts of each patch group's baseline, so it shrinks with fewer hosts.
-func (set *Set) sendAndWait(ctx context.Context, api *client.Client, params map[string][]string, nodes []fleet.NodeView, o run.Options) error {
+func (set *Set) sendAndWait(ctx context.Context, api *client.Client, params map[string][]string, nodes []fleet.NodeView,
+	o run.Options) error {
 	command, err := run.BuiltIn(patchspec.Document, params, o)
 	if err != nil {
 		return err

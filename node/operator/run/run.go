@@ -12,6 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -244,6 +245,19 @@ func (c *Command) On(nodes []fleet.NodeView) *Command {
 	part.Nodes = nodes
 	targets.Named(nodes).Fill(&part.request)
 	return &part
+}
+
+// NoteLaterHosts adds the hosts that will get a command of their own to the comment of a canaries' command. If
+// the client dies first, that is their only trace in the history. The user's own comment is never cut.
+func (c *Command) NoteLaterHosts(names string) {
+	const maxComment = 100 // bytes
+	note := "canaries before " + names
+	if c.request.Comment != "" {
+		note = "; " + note
+	}
+	if room := maxComment - len(c.request.Comment); room >= len("; canaries…") {
+		c.request.Comment += shorten.Text(note, room)
+	}
 }
 
 // Limits returns the rate control of a bound command.

@@ -205,7 +205,8 @@ func (c *heldCluster) rebootWithScripts(host string) {
 }
 
 func (c *heldCluster) rebootAll(string) {
-	c.send(run.Document("AWS-RunShellScript", map[string][]string{"commands": {"restart"}, "executionTimeout": {"300"}}, run.Options{}), members...)
+	parameters := map[string][]string{"commands": {"restart"}, "executionTimeout": {"300"}}
+	c.send(run.Document("AWS-RunShellScript", parameters, run.Options{}), members...)
 }
 
 func (c *heldCluster) cancel(string) {
