@@ -83,6 +83,10 @@ var upgradeSteps = map[string][]string{
 		"--request own.req", "--request own.req --allow file:$APTROOT/mirror",
 		"--request annex.req", "--request annex.req --allow file:$APTROOT/mirror",
 	},
+	"patch-saved-scripts": {
+		"\nexists health-ran after-ran", "\nexists after-ran", // a health script runs only once the after script has passed
+		"patch install --all --after pass --yes", "node release node01 --after pass --health pass",
+	},
 	"import-account":           {"--account no-secret.json", "--type String --account no-secret.json"},
 	"import-secrets":           {"/fimp/env --to env\n", "/fimp/env --to env --type String\n"},
 	"session-recording-labels": {"srlquiet!=yes", "srlquiet?!=yes"},
@@ -100,6 +104,7 @@ var retiredScripts = map[string]string{
 // an assertion, a wait cannot be dropped. Empty the list when you pin a new release.
 var rewordedWaits = strings.NewReplacer(
 	"quorum +reached", "quorum +reachable",
+	"'is draining hosts for a rollout' fleet state rm app --dry-run", "'association app' fleet node show node01",
 	"'^hosts: 1 compliant' fleet patch status", "'^1 of 1 host is patched' fleet patch status",
 )
 
