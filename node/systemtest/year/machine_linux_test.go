@@ -387,7 +387,7 @@ func (m *simulatedMachine) drain(ctx context.Context, dir string, o patch.Order)
 // savePatchState replaces the worker's state file. open is nil if no run is unfinished.
 func savePatchState(dir string, open *patch.Run) error {
 	next := filepath.Join(dir, "state.next")
-	b, err := json.Marshal(patch.Saved{Open: open})
+	b, err := json.Marshal(map[string]any{"Open": open, "HasHolds": true}) // or the agent takes it for that of release 0.6.0
 	return cmp.Or(err, os.WriteFile(next, b, 0o600), os.Rename(next, filepath.Join(dir, "state.json")))
 }
 
