@@ -241,8 +241,8 @@ type AssociationHost struct {
 }
 
 // ReleaseAdvice says what to do about hosts that an association has stranded.
-func ReleaseAdvice(hosts string) string {
-	return "store a working version that has it as the canary, or repair it and run: fleet node release " + hosts
+func ReleaseAdvice(association, hosts string) string {
+	return "store a working version of " + association + " that has it as the canary, or repair it and run: fleet node release " + hosts
 }
 
 // DescribeAssociationRunsRequest asks an online host for its recent runs of an association.

@@ -22,7 +22,7 @@ func isStranded(r inventorydb.AssociationReport) bool { return r.Revision == "" 
 func markStranded(host *fleet.AssociationHost, r inventorydb.AssociationReport) {
 	host.Stranded = true
 	host.Status = fleet.SyncFailed
-	host.Reason = fmt.Sprintf("%s; %s", r.Reason, fleet.ReleaseAdvice(host.Host))
+	host.Reason = fmt.Sprintf("%s; %s", r.Reason, fleet.ReleaseAdvice(host.Name, host.Host))
 }
 
 // DrainedHosts returns the hosts that the caller may read, and that an association has left drained.

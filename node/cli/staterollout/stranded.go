@@ -21,7 +21,7 @@ func reportStranded(env *cmdenv.Env, c *cli.Context, api *client.Client, v *flee
 	hosts := nodeset.Fold(names)
 	env.WarningLines([]fleet.Warning{{
 		Message: hosts + " is still drained after a failed change, and no run of " + v.Name + " is due there",
-		Remedy:  fleet.ReleaseAdvice(hosts),
+		Remedy:  fleet.ReleaseAdvice(v.Name, hosts),
 	}})
 	return cmdenv.ExitError(cmdenv.ExitSome)
 }
