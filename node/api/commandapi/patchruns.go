@@ -66,8 +66,9 @@ func (h *Handlers) patchRun(ctx context.Context, sc *scope.Scope, store *state.S
 		view.Window = r.Window()
 		view.Operator = r.Execution.Owner
 
-		// The reason of an incomplete rollout only counts its hosts again.
-		if r.Execution.Type != fleet.RolloutType || r.Execution.Status != fleet.ExecutionIncomplete {
+		// Unless a rollout has failed or was stopped, its reason only counts its hosts again.
+		ranToItsEnd := r.Execution.Status == fleet.ExecutionSuccess || r.Execution.Status == fleet.ExecutionIncomplete
+		if r.Execution.Type != fleet.RolloutType || !ranToItsEnd {
 			view.Reason = sc.RunReason(r.Execution)
 		}
 	}
