@@ -68,7 +68,7 @@ func TestNightDeadService(t *testing.T) {
 	n.typed(0, "fleet window put night --duration 2m --all --patch --canary 0 --max-errors 1"+hooks)
 	n.typed(2, "fleet window run night").Has(`1 succeeded, 1 failed \(host.\), 2 not started`).
 		Has("waiting for host.: still drained: services that ran before do not run: lab-db")
-	n.until(n.desk, readMail, `(?s)host.: Failed\s+Cause: services that ran before do not run: lab-db.service \(failed\)\s+Changes: 2 upgraded \(lab-db.all 1.0 -> 1.1.*NotStarted.*host1: Success`)
+	n.until(n.desk, readMail, `(?s)host.: Failed, still drained\s+Cause: services that ran before do not run: lab-db.service \(failed\)\s+Changes: 2 upgraded \(lab-db.all 1.0 -> 1.1.*NotStarted.*host1: Success`)
 	n.typed(0, "fleet run --label cluster=db -- 'cat /root/log; true'").Has(`(?m)^ *(host.: )?drain$`)
 	n.typed(1, "fleet run --label cluster=db -- 'cat /root/log; true' | grep undrain")
 	n.hosts[0].Fleet("status").Has("patching host.: still drained: services that ran before")
