@@ -169,7 +169,8 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	s.askMembers(ctx, members)
 
 	needsRepair := s.describeProblem(id) != ""
-	if len(s.answers[id].Holds) > 0 || needsRepair && s.outOfService(id) {
+	held := len(s.answers[id].Holds) > 0
+	if held || (needsRepair && s.outOfService(id)) {
 		return verdict{} // changing it takes nothing more from the cluster
 	}
 

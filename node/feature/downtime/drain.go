@@ -99,7 +99,8 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 
 	g.wakeMonitor()
 	byPerson := req.Association == "" && !req.Reboot
-	return &rpc.DrainBeginResponse{Wait: withNames(v, verdict.wait), Broken: !verdict.inProgress || verdict.locked && byPerson}, nil
+	worthWaiting := verdict.inProgress && !(verdict.locked && byPerson)
+	return &rpc.DrainBeginResponse{Wait: withNames(v, verdict.wait), Broken: !worthWaiting}, nil
 }
 
 // judgeDrain applies the rules for a patch installation to another change.

@@ -120,6 +120,20 @@ func (h *testHost) release(force bool) (Result, error) {
 	return h.try(h.t.Context(), Attempt{Retries: func(hold *Hold) bool { return hold.Run == "" }, Repaired: true, Force: force})
 }
 
+func (h *testHost) wantSuccess(result Result, err error) {
+	h.t.Helper()
+	if err != nil || result.Held {
+		h.t.Errorf("got %+v and %v, want a success", result, err)
+	}
+}
+
+func (h *testHost) wantFailure(result Result, err error) {
+	h.t.Helper()
+	if err == nil || !result.Held {
+		h.t.Errorf("got %+v and %v, want an error that leaves the host held", result, err)
+	}
+}
+
 // expect checks the scripts that ran since the last call, and the holds. The host must be in service
 // exactly if it has none.
 func (h *testHost) expect(when, scripts, holds string) {

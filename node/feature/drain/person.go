@@ -104,8 +104,9 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 	releases := func(h *Hold) bool {
 		// Other work finishes its own change, even an interrupted one, unless it has lost its record of that.
 		byPerson := h.Kind == fleet.HoldByPerson
+		ownerWillFinish := !byPerson && !forced
 		switch {
-		case h.Run != "" && (p.host.Running(h.Run) || !byPerson && !forced):
+		case h.Run != "" && (p.host.Running(h.Run) || ownerWillFinish):
 			remaining = append(remaining, h.Summary().Holder()+" is changing the host")
 			return false
 		case byPerson && !h.Waiting && h.Owner != personOf(t) && h.Owner != holder:

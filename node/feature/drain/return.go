@@ -316,7 +316,8 @@ func (r *returning) runAfterScripts(ctx context.Context) (*Hold, error) {
 			continue
 		}
 		err := r.scriptsOf(h).RunAfter(ctx, h.After.Text, h.Problem)
-		if err == nil || r.Force && ctx.Err() == nil {
+		ignoresFailure := r.Force && ctx.Err() == nil
+		if err == nil || ignoresFailure {
 			continue
 		}
 

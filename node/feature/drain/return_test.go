@@ -25,7 +25,7 @@ func onHost(t *testing.T, test func(t *testing.T, h *testHost)) {
 func (h *testHost) breakByPatching(health string) {
 	h.t.Helper()
 	h.sick = true
-	_, _ = h.change(holdOf(fleet.HoldByPatch, "p", health))
+	h.wantFailure(h.change(holdOf(fleet.HoldByPatch, "p", health)))
 	h.expect("the bad update", "out p, in p, "+health+", out p", heldByPatch)
 }
 
@@ -73,7 +73,7 @@ func TestSharedScriptRunsOnce(t *testing.T) {
 		h.take(person)
 		patch := holdOf(fleet.HoldByPatch, "p", "")
 		patch.After.Text = person.After.Text + "\n"
-		_, _ = h.change(patch)
+		h.wantSuccess(h.change(patch))
 
 		runs := 0
 		h.during = func(string) { runs++ }
@@ -107,12 +107,12 @@ func TestSickHostIsCheckedOutOfService(t *testing.T) {
 		h.sickInService = 0
 
 		for start := time.Now(); time.Since(start) < 50*time.Minute; time.Sleep(time.Minute) {
-			_, _ = h.retry("p")
+			h.wantFailure(h.retry("p"))
 		}
 		h.expect("retries within the hour", "local", heldByPatch)
 
 		for start := time.Now(); time.Since(start) < 24*time.Hour; time.Sleep(10 * time.Minute) {
-			_, _ = h.retry("p")
+			h.wantFailure(h.retry("p"))
 		}
 		if limit := 5 * (trialTime + 3*time.Second); h.sickInService == 0 || h.sickInService > limit {
 			t.Errorf("the sick host was in service for %s in a day, want a few trials, and at most %s", h.sickInService, limit)
@@ -152,7 +152,7 @@ func TestCancellationDrainsAgain(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 
-		_, _ = h.try(ctx, Attempt{Own: hold})
+		h.wantFailure(h.try(ctx, Attempt{Own: hold}))
 
 		h.expect("after a timeout during the check", "out p, in p, local, out p", heldByPatch)
 	})
@@ -165,7 +165,7 @@ func TestRecoveryDrainsAgain(t *testing.T) {
 		h.sick = true
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		_, _ = h.try(ctx, Attempt{Own: hold, Resumes: true})
+		h.wantFailure(h.try(ctx, Attempt{Own: hold, Resumes: true}))
 
 		testcheck.NoError(t, h.Recover(t.Context()))
 
@@ -178,7 +178,7 @@ func TestUnfitHostRunsNoScript(t *testing.T) {
 		hold := holdOf(fleet.HoldByPatch, "p", "local")
 		h.take(hold)
 
-		_, _ = h.try(t.Context(), Attempt{Own: hold, Problem: "db failed", Unfit: "services are down"})
+		h.wantFailure(h.try(t.Context(), Attempt{Own: hold, Problem: "db failed", Unfit: "services are down"}))
 
 		h.expect("after a failed change", "out p", "patch command p (services are down)")
 	})
@@ -189,9 +189,9 @@ func TestFailingAfterScriptUndoesTheOthers(t *testing.T) {
 		person := holdOf(fleet.HoldByPerson, "ada", "")
 		person.After.Text = "fail"
 		h.take(person)
-		_, _ = h.change(holdOf(fleet.HoldByReboot, "r", ""))
+		h.wantSuccess(h.change(holdOf(fleet.HoldByReboot, "r", "")))
 
-		_, _ = h.release(false)
+		h.wantFailure(h.release(false))
 		const failure = " (the --after script of ada failed)"
 		h.expect("the release", "out ada, out r, in r, fail, out ada, out r", "ada"+failure+", reboot command r"+failure)
 
@@ -253,7 +253,7 @@ func TestHeldHostIsNeverInService(t *testing.T) {
 					working[owner] = true
 					h.take(owner)
 				default:
-					_, _ = h.try(ctx, Attempt{Retries: func(stored *Hold) bool { return stored.Owner == owner.Owner }})
+					_, _ = h.try(ctx, Attempt{Retries: func(stored *Hold) bool { return stored.Owner == owner.Owner }}) // either result is valid
 				}
 				cancel()
 
@@ -267,7 +267,7 @@ func TestHeldHostIsNeverInService(t *testing.T) {
 			for _, owner := range owners {
 				if working[owner] {
 					delete(working, owner)
-					_, _ = h.try(t.Context(), Attempt{Own: owner, Repaired: true})
+					_, _ = h.try(t.Context(), Attempt{Own: owner, Repaired: true}) // the release below decides
 				}
 			}
 			if _, err := h.release(false); err != nil || !h.inService || h.Any() {
@@ -295,7 +295,7 @@ func TestStoredHolds(t *testing.T) {
 
 		testcheck.NoError(t, os.WriteFile(path, []byte(storedHolds), 0o600))
 		h.expect("the stored file", "", heldByPatch)
-		_, _ = h.retry("p")
+		h.wantSuccess(h.retry("p"))
 		h.expect("a retry", "local, in p, local", "")
 	})
 }

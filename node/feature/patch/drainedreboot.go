@@ -99,7 +99,8 @@ func (w *worker) storeRebootResult(ctx context.Context) {
 	problem := r.Problem()
 	hasFailedPackages := s.Last != nil && s.Last.Counts[patchspec.Failed] > 0
 	holds, _ := w.holds().List() // markDrained has reported any error
-	if w.touched && (problem != "" || !hasFailedPackages && failedHold(holds) == nil) {
+	mayClearTrouble := !hasFailedPackages && failedHold(holds) == nil
+	if w.touched && (problem != "" || mayClearTrouble) {
 		s.Trouble = problem
 	}
 

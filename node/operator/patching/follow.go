@@ -100,7 +100,7 @@ func (f *follower) followStep(ctx context.Context, step fleet.StepView) error {
 	}
 
 	f.phase = rollout.Rest
-	if step.Canaries || onlyCanaries && len(f.hosts) > 0 {
+	if step.Canaries || (onlyCanaries && len(f.hosts) > 0) {
 		f.phase = rollout.Canaries
 	}
 	if len(f.hosts) > 0 {

@@ -1,6 +1,6 @@
 // Package rollout applies a change to hosts in phases: canaries, the other hosts, and
-// then the voters. Ordinary commands, patching and upgrades share one plan and one
-// loop, and differ in Options.
+// then the voters. Ordinary commands, patching and upgrades share one plan, and differ in
+// Options. The voters carry out the plan of a patch installation.
 package rollout
 
 import (
