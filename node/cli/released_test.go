@@ -48,6 +48,7 @@ var intendedBreaks = []intendedBreak{
 	{"run", 43, "exec fleet run node[01-02] -- cat", 64, unsentInput},
 	{"run-stored", 22, "exits 1 fleet run node01 --document '' --dry-run", 64, emptyValue},
 	{"runbook-rm", 26, "exits 1 fleet runbook rm --stop rrm-clean ''", 64, emptyValue},
+	{"state-going-back", 12, `! grep 'out\nout' log`, 0, "a host stays drained after a failed change"},
 }
 
 // The reasons of several breaks.
@@ -100,12 +101,13 @@ var retiredScripts = map[string]string{
 	"run-redirected-typed": unsentInput,
 }
 
-// rewordedWaits pairs the prose that scripts of upgrade.Last wait for with its current wording. Unlike
-// an assertion, a wait cannot be dropped. Empty the list when you pin a new release.
-var rewordedWaits = strings.NewReplacer(
+// changedWaits pairs what scripts of upgrade.Last wait for with what happens now. Unlike an assertion,
+// a wait cannot be dropped or inverted. Empty the list when you pin a new release.
+var changedWaits = strings.NewReplacer(
 	"quorum +reached", "quorum +reachable",
 	"'is draining hosts for a rollout' fleet state rm app --dry-run", "'association app' fleet node show node01",
 	"'^hosts: 1 compliant' fleet patch status", "'^1 of 1 host is patched' fleet patch status",
+	"'^18$' sh -c 'wc -l <log", "'^17$' sh -c 'wc -l <log", // see the break of state-going-back
 )
 
 // remoteStderr lists, by script, the assertions on stderr that are kept because they
@@ -244,7 +246,7 @@ func promisedLines(script, commands string, breaks []intendedBreak) (string, err
 
 		promised[i] = line
 		if verb, _ := splitLine(line); verb == "until" {
-			promised[i] = rewordedWaits.Replace(line)
+			promised[i] = changedWaits.Replace(line)
 		}
 	}
 
