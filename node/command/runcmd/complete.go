@@ -24,11 +24,7 @@ func (r *Runner) run(ctx, running context.Context, e *journal.Entry, j *job, pas
 		return
 	}
 
-	var hooks Hooks
-	if observer != nil {
-		hooks = observer.Hooks
-	}
-	result := r.runDocument(ctx, running, e, j, past, hooks)
+	result := r.runDocument(ctx, running, e, j, past, observer)
 	if result.detached {
 		r.cfg.Logger.Info("leaving command running for the next agent process", "command", e.Command)
 		return

@@ -49,20 +49,24 @@ type runResult struct {
 
 // runDocument runs the steps of a job, between its hooks if it has any. ctx ends when the agent
 // stops, and running also ends when the command is canceled. past is nil unless the run resumes.
-func (r *Runner) runDocument(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
+func (r *Runner) runDocument(ctx, running context.Context, e *journal.Entry, j *job, past *progress, o *Observer) runResult {
 	stopMasking := r.startMasking(running, j, past)
 	defer stopMasking()
 
-	result := r.runBetweenHooks(ctx, running, e, j, past, hooks)
+	var result runResult
+	switch {
+	case o != nil && o.Hooks != nil:
+		result = r.runBetweenHooks(ctx, running, e, j, past, o.Hooks)
+	case o != nil && o.Turn != nil && past == nil:
+		result = r.runInTurn(running, e, j, o.Turn)
+	default:
+		result = r.runAllSteps(running, e, j, past)
+	}
 	result.whole = j.masking.finish(result.whole)
 	return result
 }
 
 func (r *Runner) runBetweenHooks(ctx, running context.Context, e *journal.Entry, j *job, past *progress, hooks Hooks) runResult {
-	if hooks == nil {
-		return r.runAllSteps(running, e, j, past)
-	}
-
 	// Voters reject this too. Hooks run as root, but the run was authorized only for its own account.
 	if policy.Account(j.ticket.RunAs) != "root" {
 		return runResult{whole: failed("--before, --after and --health require an association that runs as root")}
@@ -106,7 +110,7 @@ func (r *Runner) runAllSteps(ctx context.Context, e *journal.Entry, j *job, past
 // hooks.Before and then runs the steps.
 func (r *Runner) changeIfNeeded(ctx context.Context, e *journal.Entry, j *job, hooks Hooks) runResult {
 	var report changeReport
-	checked := r.dryRun(ctx, e, j, &report)
+	checked := r.dryRun(ctx, e, j, &report, func(*document.Step) bool { return true })
 	if ctx.Err() != nil {
 		return runResult{whole: StoppedOutcome(ctx, noExitCode)}
 	}
@@ -137,13 +141,18 @@ func beforeHookFailure(ctx context.Context, j *job, err error) Outcome {
 	return o
 }
 
-// dryRun checks the steps of a job. A real run can resume after an agent restart, from its saved
+// dryRun checks the selected steps of a job. A real run can resume after an agent restart, from its saved
 // progress and from keepers, which are processes that save a script's output and exit status. A dry
 // run has neither, so that the next agent cannot mistake it for the real run.
-func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdout io.Writer) Outcome {
+func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdout io.Writer, selects func(*document.Step) bool) Outcome {
 	steps, env, err := document.ResolveDryRun(actual.doc, actual.parameters, actual.carried)
 	if err != nil {
 		return failed("%v", err)
+	}
+	for i := range steps {
+		if !selects(&actual.steps[i]) {
+			steps[i].DryRun = document.DryRunSkip
+		}
 	}
 	j := *actual
 	j.steps = steps
@@ -183,6 +192,8 @@ func (r *Runner) dryRun(ctx context.Context, e *journal.Entry, actual *job, stdo
 // cannot be checked. Such a step prints a line that starts with "would change: " or "not checked: ".
 // A line can arrive in several writes, so its first bytes are collected in start.
 type changeReport struct {
+	ignoresUnchecked bool
+
 	mu    sync.Mutex // guards what follows
 	start []byte     // of the current line
 	found bool
@@ -198,7 +209,7 @@ func (c *changeReport) Write(b []byte) (int, error) {
 		c.start = append(c.start, piece[:min(len(piece), room)]...)
 
 		wouldChange := bytes.HasPrefix(c.start, []byte(fleet.WouldChangePrefix))
-		notChecked := bytes.HasPrefix(c.start, []byte(document.NotCheckedPrefix))
+		notChecked := !c.ignoresUnchecked && bytes.HasPrefix(c.start, []byte(document.NotCheckedPrefix))
 		if wouldChange || notChecked {
 			c.found = true
 		}

@@ -80,7 +80,7 @@ func TestHooksSurroundOnlyAChange(t *testing.T) {
 func TestHooksRequireRoot(t *testing.T) {
 	var hooks notedHooks
 	j := &job{masking: &masking{}, ticket: &ticket.Ticket{RunAs: "app"}}
-	result := new(Runner).runDocument(t.Context(), t.Context(), nil, j, nil, &hooks)
+	result := new(Runner).runDocument(t.Context(), t.Context(), nil, j, nil, &Observer{Hooks: &hooks})
 	if result.whole.State != fleet.Failed || hooks.calls != "" {
 		t.Errorf("got %+v, with the calls %q", result.whole, hooks.calls)
 	}

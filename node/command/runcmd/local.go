@@ -39,6 +39,7 @@ type Observer struct {
 	StepEnded      func()    // separates the output of steps
 
 	Hooks Hooks // may be nil
+	Turn  Turn  // for a run without hooks; may be nil
 
 	// Done receives the outcome. It is not called if the run is left to resume after an agent restart.
 	Done func(Outcome)
@@ -156,7 +157,7 @@ func (r *Runner) prepareLocal(l *Local) (*job, error) {
 
 // runLocalSteps runs the remaining steps and reports the outcome, unless the run is left to the next agent.
 func (r *Runner) runLocalSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) {
-	result := r.runDocument(ctx, ctx, e, j, past, j.local.Hooks) // only the agent's shutdown stops a local run
+	result := r.runDocument(ctx, ctx, e, j, past, &j.local.Observer) // only the agent's shutdown stops a local run
 	if !result.detached {
 		j.local.Done(result.whole)
 		r.removeLocalRun(e.Key)

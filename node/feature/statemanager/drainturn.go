@@ -1,6 +1,6 @@
 package statemanager
 
-// A run with hooks needs two turns before it takes the host out of service:
+// A run needs two turns before it takes the host out of service, or interrupts a service of a cluster:
 //
 //   - On the host, one association changes at a time. Otherwise the health script of one could
 //     judge the host in the middle of another's change.
@@ -24,6 +24,26 @@ const (
 	// because a member that has failed a rollout goes back only after that rollout has ended.
 	brokenTime = time.Minute
 )
+
+// runTurn implements runcmd.Turn.
+type runTurn struct {
+	reconciler *Reconciler
+	name       string
+	run        run
+}
+
+// Applies is false if the host's labels are unknown. It has then never had a quorum for a change, and must
+// still be able to correct drift.
+func (t runTurn) Applies(ctx context.Context) bool {
+	own, err := t.reconciler.OwnRecord(ctx, !t.run.Rollout)
+	return err == nil && own.Labels[fleet.ClusterLabel] != ""
+}
+
+func (t runTurn) NewVersion() bool { return t.reconciler.isNewRevision(t.name, t.run) }
+
+func (t runTurn) Await(ctx context.Context) error { return t.reconciler.awaitTurn(ctx, t.name, t.run) }
+
+func (t runTurn) End() { t.reconciler.releaseTurn(t.name) }
 
 // awaitTurn waits until a run has both turns. An error of the kind Unavailable means that the run
 // can be tried again later. In any case, the caller must call releaseTurn.

@@ -84,6 +84,7 @@ func (rec *Reconciler) runLocal(ctx context.Context, name string, r run, resume 
 	recorder := &runRecorder{reconciler: rec, name: name, document: job.Document, run: r, output: out}
 	observer := out.observer(recorder.saveOutcome)
 	observer.Hooks = rec.hooksFor(name, r, job.Parameters, out)
+	observer.Turn = runTurn{rec, name, r}
 	observer.StepEnded = recorder.saveChanges
 
 	return rec.host.Runner().RunLocal(ctx, runcmd.Local{

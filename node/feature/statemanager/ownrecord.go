@@ -132,7 +132,7 @@ func (rec *Reconciler) ownRecordAt(list *association.List) *rpc.OwnRecord {
 	return rec.parseExactCopy(stored, list)
 }
 
-// refreshOwnRecord keeps the copy current, if a template has ever needed one.
+// refreshOwnRecord keeps the copy current, if a run has ever needed one.
 func (rec *Reconciler) refreshOwnRecord(ctx context.Context) {
 	if _, err := rec.files.read(ownFile); err != nil {
 		return

@@ -62,6 +62,7 @@ func (rec *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []s
 		rec.release(mark.Name)
 	})
 	observer.Hooks = rec.hooksFor(mark.Name, r, parameters, out)
+	observer.Turn = runTurn{rec, mark.Name, r}
 	return &observer
 }
 
