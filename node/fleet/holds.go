@@ -11,6 +11,7 @@ const (
 	HoldByReboot      HoldKind = "reboot"      // a command ID
 	HoldByAssociation HoldKind = "association" // its name
 	HoldByPerson      HoldKind = "person"      // an operator's name
+	HoldByRunbook     HoldKind = "runbook"     // the ID of a run that has locked the host
 )
 
 // Limits of holds.
@@ -37,6 +38,8 @@ func (h Hold) Holder() string {
 	switch h.Kind {
 	case HoldByPatch, HoldByReboot:
 		return fmt.Sprintf("%s command %.8s", h.Kind, h.Owner)
+	case HoldByRunbook:
+		return fmt.Sprintf("runbook run %.8s", h.Owner)
 	case HoldByAssociation:
 		return "association " + h.Owner
 	}

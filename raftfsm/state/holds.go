@@ -49,3 +49,20 @@ func (v View) HostHolds(id fleet.NodeID) (holds []fleet.Hold) {
 	}
 	return holds
 }
+
+// LockHolds returns the locks of runbook runs as holds, by host. A lock without hosts covers none here.
+func (v View) LockHolds() map[fleet.NodeID][]fleet.Hold {
+	holds := map[fleet.NodeID][]fleet.Hold{}
+	for _, e := range v.OpenExecutions() {
+		for _, step := range e.Steps {
+			if step.Lock == nil || step.Status != fleet.ExecutionSuccess {
+				continue
+			}
+			hold := fleet.Hold{Kind: fleet.HoldByRunbook, Owner: e.ID, Since: fleet.InstantOf(step.Ended), Reason: "locked"}
+			for _, id := range step.Lock.Hosts {
+				holds[id] = append(holds[id], hold)
+			}
+		}
+	}
+	return holds
+}

@@ -109,11 +109,12 @@ func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *st
 	}
 
 	result := &fleet.DescribeNodesResult{Nodes: make([]fleet.NodeView, 0, len(page)), NextToken: next}
+	locks := store.LockHolds()
 	for _, n := range page {
 		v := nodeView(cluster, n)
 		v.Replaces = c.Scope.Mention(v.Replaces)
 		v.ReachVia = c.Scope.Mention(v.ReachVia)
-		v.Holds = store.HostHolds(n.ID)
+		v.Holds = append(store.HostHolds(n.ID), locks[n.ID]...)
 		v.Flapping = h.isFlapping(store.View, cluster, n.ID)
 		v.ReportedOffline = fleet.InstantOf(events.LostSince(store.View, n.ID))
 		if req.Brief {

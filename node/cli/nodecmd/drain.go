@@ -52,8 +52,8 @@ func nodeReleaseCommand(env *cmdenv.Env) *cli.Command {
 have taken out. "fleet node show" lists who holds a host.
 
 The host runs the --after script of each holder, and then each --health script. If
-one fails, the host stays drained. A change that is still in progress keeps the host
-until it ends.
+one fails, the host stays drained. So does a host on which patching has left a service
+down or a package broken. A change that is in progress keeps the host until it ends.
 
 Examples:
   fleet node release web3
@@ -62,7 +62,7 @@ Examples:
 			patchflags.Opt.After.Define("run the script `FILE` instead of the stored --after scripts"),
 			patchflags.Opt.Health.Define("require the script `FILE` to pass instead of the stored --health scripts"),
 			opt.Holder.Define("also end the hold of the person `NAME`"),
-			opt.Force.Define("skip the health checks, and release the host even if an --after script fails"),
+			opt.Force.Define("skip all checks, and release the host even if an --after script fails"),
 		}, holdFlags()),
 	}, cmdenv.MinArgs(1), nodeRelease)
 }

@@ -75,22 +75,24 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 	// The rules are written for commands, so describe the change as a command whose hosts take turns.
 	change := &fleet.Command{Turns: true}
 	t := target{req.Command, peer.Node}
-	if row := t.row(v); row != nil && !row.State.Final() {
-		if g.disrupts(v, v.Command(t.command)) {
-			return new(rpc.DrainBeginResponse), nil // it got its turn before it started
-		}
+	row := t.row(v)
+	running := row != nil && !row.State.Final()
+	if running {
 		change.Execution = v.Command(t.command).Execution
+	}
+	if running && !req.Held && g.disrupts(v, v.Command(t.command)) {
+		return new(rpc.DrainBeginResponse), nil // it got its turn before it started
 	}
 
 	// This can take seconds if a member is down, so it runs without the lock.
-	verdict := g.judgeDrain(ctx, v, change, peer.Node)
-	if verdict.wait == "" && clusterOf(v, peer.Node) != "" {
+	verdict := g.judgeDrain(ctx, v, change, peer.Node, req.Held)
+	if verdict.wait == "" && !req.Held && clusterOf(v, peer.Node) != "" {
 		verdict.inProgress = true
 		if verdict.wait, err = g.giveDrainTurn(ctx, peer.Node, turnsSeen); err != nil {
 			return nil, err
 		}
 	}
-	if t.row(v) != nil {
+	if row != nil {
 		g.setWait(t, verdict.wait)
 	}
 	if verdict.wait == "" {
@@ -98,19 +100,21 @@ func (g *Gate) beginDrain(ctx context.Context, peer identity.Peer, req *rpc.Drai
 	}
 
 	g.wakeMonitor()
-	byPerson := req.Association == "" && !req.Reboot
-	worthWaiting := verdict.inProgress && !(verdict.locked && byPerson)
+	worthWaiting := verdict.inProgress && !(verdict.locked && req.ByPerson())
 	return &rpc.DrainBeginResponse{Wait: withNames(v, verdict.wait), Broken: !worthWaiting}, nil
 }
 
 // judgeDrain applies the rules for a patch installation to another change.
-func (g *Gate) judgeDrain(ctx context.Context, v state.View, change *fleet.Command, id fleet.NodeID) verdict {
+func (g *Gate) judgeDrain(ctx context.Context, v state.View, change *fleet.Command, id fleet.NodeID, held bool) verdict {
+	if held {
+		return verdict{wait: locksFor(v, change).waitOf(id, nil), inProgress: true, locked: true}
+	}
 	d := g.newDecision(v, change)
 
 	// For patching, the voters form a cluster too. Draining an application does not affect the quorum, and
 	// a voter guards its own reboots. So only the host's labeled cluster counts here.
 	if cluster := clusterOf(v, id); cluster != "" {
-		if held, blocker := d.isBlockedByMember(id, []string{cluster}); held {
+		if blocked, blocker := d.isBlockedByMember(id, []string{cluster}); blocked {
 			return verdict{wait: blocker, inProgress: true}
 		}
 	}

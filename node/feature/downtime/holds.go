@@ -80,18 +80,12 @@ func locksFor(v state.View, c *fleet.Command) hostLocks {
 	}
 
 	locks := hostLocks{foreign: map[fleet.NodeID]string{}, own: map[fleet.NodeID]bool{}}
-	for _, e := range v.OpenExecutions() {
-		for _, step := range e.Steps {
-			if step.Lock == nil || step.Status != fleet.ExecutionSuccess {
-				continue
-			}
-			related := outermostRun(v, &e.Execution) == ownRoot
-			for _, id := range step.Lock.Hosts {
-				if related {
-					locks.own[id] = true
-				} else {
-					locks.foreign[id] = e.ID
-				}
+	for id, holds := range v.LockHolds() {
+		for _, h := range holds {
+			if outermostRun(v, &v.Execution(h.Owner).Execution) == ownRoot {
+				locks.own[id] = true
+			} else {
+				locks.foreign[id] = h.Owner
 			}
 		}
 	}

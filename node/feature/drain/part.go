@@ -40,6 +40,9 @@ type Part struct {
 	// OwnRecord returns the host's labels, from a stored copy if possible. Set it before Run.
 	OwnRecord func(ctx context.Context) (*rpc.OwnRecord, error)
 
+	// Damage returns what patching has broken and nobody has repaired, or "". Set it before Run.
+	Damage func(ctx context.Context) (string, error)
+
 	host    Host
 	log     *slog.Logger
 	changed chan struct{}

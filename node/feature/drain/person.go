@@ -5,6 +5,7 @@ package drain
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -96,8 +97,13 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 
 	force, _ := t.Step.Inputs["force"].(string)
 	forced := strings.EqualFold(force, "true")
-	after, health := scriptInput(t, "after"), scriptInput(t, "health")
+	if !forced {
+		if err := p.checkReleasable(ctx, t.Command); err != nil {
+			return fmt.Errorf("%s%w; to release it anyway, add --force", fleet.ReasonDrained, err)
+		}
+	}
 
+	after, health := scriptInput(t, "after"), scriptInput(t, "health")
 	holder, _ := t.Step.Inputs["holder"].(string)
 
 	var remaining []string // why each of the other holds stays
@@ -137,7 +143,23 @@ func (p *Part) releaseStep(ctx context.Context, t *runcmd.Task) error {
 	case len(remaining) > 0:
 		return fmt.Errorf("%s%s", fleet.ReasonDrained, remaining[0])
 	}
-	fmt.Fprintln(t.Stdout, "in service")
+	fmt.Fprintln(t.Stdout, "released")
+	return nil
+}
+
+// checkReleasable returns why the host must stay out of service, whatever its scripts say.
+func (p *Part) checkReleasable(ctx context.Context, command fleet.CommandID) error {
+	if lock := p.LockedBy(ctx, command); lock != "" {
+		return errors.New("it must wait for " + lock)
+	}
+
+	damage, err := p.Damage(ctx)
+	switch {
+	case err != nil:
+		return fmt.Errorf("cannot check its services: %w", err)
+	case damage != "":
+		return errors.New(damage)
+	}
 	return nil
 }
 

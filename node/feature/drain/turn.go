@@ -28,7 +28,8 @@ const turnRetry = 2 * time.Second
 // RequestTurn asks the leader for a turn once.
 func (p *Part) RequestTurn(ctx context.Context, req *rpc.DrainBeginRequest) rpc.DrainBeginResponse {
 	if p.Any() {
-		return rpc.DrainBeginResponse{} // the change takes nothing more from the cluster
+		// The change takes nothing more from the cluster. A person does not wait for a lock.
+		return rpc.DrainBeginResponse{Wait: p.LockedBy(ctx, req.Command), Broken: req.ByPerson()}
 	}
 	resp, askErr := rpc.CallAnyVoter(ctx, rpc.MethodDrainBegin, p.host.RPC(), p.host.Voters(), hedgeTime, req)
 

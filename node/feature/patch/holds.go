@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
 )
 
 // holdsBeside returns the holds of the host whose patch state is in dir.
@@ -130,6 +131,9 @@ func (w *worker) endHolds(ctx context.Context, ended *Run) error {
 	if mayBeHarmed || slices.ContainsFunc(holds, inDoubt) {
 		attempt.Unfit = w.whyUnfit(ctx)
 	}
+	if ended == nil { // a run has waited for the lock before it began
+		attempt.AvoidLock(w.order.Lock)
+	}
 
 	result, err := w.holds().Return(ctx, attempt)
 	switch {
@@ -165,6 +169,25 @@ func (w *worker) whyUnfit(ctx context.Context) string {
 		return "a package is broken"
 	}
 	return ""
+}
+
+// remainingDamage returns what patching has broken on the host and nobody has repaired, or "". It checks the
+// services again, but takes the packages from the last scan.
+func remainingDamage(ctx context.Context, tools *pkgtool.Tools, dir string) (string, error) {
+	saved, err := Load(dir)
+	if err != nil || saved.Trouble == "" {
+		return "", err
+	}
+	if saved.PackagesDamaged {
+		return "a package may be broken, until fleet patch scan finds none", nil
+	}
+
+	w := &worker{tools: tools, saved: saved, report: new(patchspec.Report)}
+	down, err := w.servicesLeftDown(ctx, saved.recheckPeriod())
+	if len(down) > 0 {
+		return patchspec.ServicesDown + strings.Join(down, ", "), nil
+	}
+	return "", err
 }
 
 // markDrained reports a host that patching or a reboot keeps out of service.

@@ -1,6 +1,7 @@
 package patch
 
 import (
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
 )
 
 // newSickHost returns a host whose update makes its health check fail, and an order whose scripts
@@ -98,6 +100,52 @@ func TestScanRespectsOtherHolds(t *testing.T) {
 
 		same(t, "drained", h.sh("ls drained"), "drained")
 		wantPart(t, strings.Join(r.Notes, "\n"), "stays out of service for association app (in progress)")
+	})
+}
+
+func TestScanRespectsLock(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := newSickHost(t)
+		h.sh("rm sick")
+
+		locked, _ := h.run(Order{Operation: patchspec.Scan, Lock: "runbook run 1"}, "")
+		wantDrained(h, "while it is locked", locked, true)
+		wantDrained(h, "after the lock has ended", h.scan(""), false)
+	})
+}
+
+// "fleet node release" asks for the damage, so that it needs no health script to notice it.
+func TestRemainingDamage(t *testing.T) {
+	damageOf := func(h *aptHost) string {
+		damage, err := remainingDamage(h.t.Context(), &pkgtool.Tools{Log: io.Discard, Root: h.Path("")}, h.Path("/state"))
+		testcheck.NoError(h.t, err)
+		return damage
+	}
+
+	t.Run("service", func(t *testing.T) {
+		t.Parallel()
+		h := newServiceHost(t, "LoadState=loaded ActiveState=failed SubState=failed UnitFileState=enabled")
+		same(t, "damage before the update", damageOf(h.aptHost), "")
+
+		h.install(Order{})
+		same(t, "damage after the update", damageOf(h.aptHost), patchspec.ServicesDown+"db.service (failed)")
+
+		h.setService(dbRunning)
+		same(t, "damage after the repair, without a scan", damageOf(h.aptHost), "")
+	})
+
+	t.Run("package", func(t *testing.T) {
+		t.Parallel()
+		h := newAptHost(t, "db 1")
+		h.security("db 2; Postinst: test -e " + h.Path("/repaired"))
+
+		h.run(Order{Operation: patchspec.Install}, "")
+		wantPart(t, damageOf(h), "a package may be broken")
+
+		h.sh("touch repaired")
+		h.run(Order{Operation: patchspec.Install}, "")
+		same(t, "damage after the repair", damageOf(h), "")
 	})
 }
 

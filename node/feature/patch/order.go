@@ -59,6 +59,9 @@ type Order struct {
 	// Withdrawn has the earlier commands whose saved scripts must not run, each with the reason.
 	Withdrawn map[string]string `json:"Withdrawn,omitempty"`
 
+	// Lock is the runbook run that keeps the host out of service when the order starts; see drain.Part.LockedBy.
+	Lock string `json:"Lock,omitempty"`
+
 	// RebootOnly makes an installation reboot the host without changing any package; see drainedreboot.go.
 	RebootOnly bool   `json:"RebootOnly,omitempty"`
 	Boot       string `json:"Boot,omitempty"` // with RebootOnly, the ID of the boot in which the worker starts

@@ -60,6 +60,9 @@ type Part struct {
 func New(h Host, i *inventory.Inventory, files *filestore.Store, drains *drain.Part, restarts bool, root string) *Part {
 	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files, drains: drains}
 	drains.Follow(p.followHolds)
+	drains.Damage = func(ctx context.Context) (string, error) {
+		return remainingDamage(ctx, &pkgtool.Tools{Log: io.Discard, Root: root}, p.dir())
+	}
 	p.share = pkgshare.NewAgent(h, newShareServer(pkgtool.Tools{Root: root}))
 
 	i.Add(summary{p, &packageWatch{tools: &pkgtool.Tools{Log: io.Discard, Root: root, MacOS: runtime.GOOS == "darwin"}}})

@@ -79,6 +79,9 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if err != nil {
 		return failedOutcome(err)
 	}
+	if p.drains.Any() {
+		o.Lock = p.drains.LockedBy(ctx, t.Command)
+	}
 	if err := p.writeOrder(t, &o); err != nil {
 		return failedOutcome(err)
 	}

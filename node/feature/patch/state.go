@@ -43,6 +43,9 @@ type Saved struct {
 	Health  []string          `json:"Health,omitempty"`  // the health script, until it passes
 	Undone  map[string]string `json:"Undone,omitempty"`  // the newest version on hold, by name.arch
 
+	// PackagesDamaged means that the last scan found a broken package, or that none has followed the last change.
+	PackagesDamaged bool `json:"PackagesDamaged,omitempty"`
+
 	// PendingHolds are undone versions that this host has not been offered yet, as "name.arch version".
 	PendingHolds []string `json:"PendingHolds,omitempty"`
 

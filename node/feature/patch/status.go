@@ -226,6 +226,9 @@ func (w *worker) keepReportedServices() {
 // installation sets that state. A later scan or installation clears it if the host is healthy.
 func (w *worker) updateTroubleState(ctx context.Context) {
 	s := w.saved
+	if w.packagesUnknown || w.found != nil {
+		s.PackagesDamaged = w.packagesUnknown || w.hasBrokenPackage()
+	}
 	if w.order.Operation == patchspec.Scan && s.Health != nil {
 		if trouble := w.repeatHealthCheck(ctx); trouble != "" {
 			s.Trouble = trouble

@@ -83,6 +83,8 @@ func (h *hookedRun) endHold(ctx context.Context, d drainNote, problem string) (l
 	}
 	if problem != "" && (changed || d.DrainedAgain) {
 		attempt.Unfit = changeFailed
+	} else {
+		attempt.AvoidLock(rec.holds.LockedBy(ctx, h.run.CommandId))
 	}
 
 	result, err := rec.holds.Return(ctx, attempt)

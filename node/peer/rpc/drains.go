@@ -7,7 +7,11 @@ type DrainBeginRequest struct {
 	Association string          `msgpack:"a"`
 	Command     fleet.CommandID `msgpack:"c,omitempty"` // or the ID of a run that the host started
 	Reboot      bool            `msgpack:"r,omitempty"` // a step of the command has asked for a reboot
+	Held        bool            `msgpack:"h,omitempty"` // the caller is out of service already, so only a lock on it counts
 }
+
+// ByPerson reports whether the request is for "fleet node drain".
+func (r *DrainBeginRequest) ByPerson() bool { return r.Association == "" && !r.Reboot }
 
 // DrainBeginResponse permits the change, unless Wait is set.
 type DrainBeginResponse struct {
