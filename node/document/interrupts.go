@@ -19,7 +19,7 @@ func (s *Step) MayInterrupt() bool {
 		items, _ := s.Items() //nolint:errcheck // the step then fails without a change
 		return slices.ContainsFunc(items, func(item *Step) bool { return item.inputWord("state") == "stopped" })
 	case action.ChangesFiles():
-		return s.inputLine("restart") != ""
+		return s.RestartedService() != ""
 	case action.Resource:
 		return s.Action == ActionPackage
 	}
@@ -27,3 +27,6 @@ func (s *Step) MayInterrupt() bool {
 	harmless := []actions.CheckRule{actions.ChangesNothing, actions.CheckDownload, actions.CheckPatch}
 	return s.Action != ActionCustomInventory && !slices.Contains(harmless, actions.CheckRules[s.Action])
 }
+
+// RestartedService returns the service that a resolved step restarts if its files change, or "".
+func (s *Step) RestartedService() string { return s.inputLine("restart") }

@@ -36,6 +36,9 @@ type GetStatusResult struct {
 	// minutes, and none has been unreachable for longer.
 	VoterRestarting bool `json:"VoterRestarting,omitempty"`
 
+	// Holds has the holds of up to 20 hosts that are out of service, by host name.
+	Holds map[string][]Hold `json:"Holds,omitempty"`
+
 	Silenced []Warning `json:"Silenced,omitempty"` // these are not in Warnings
 	Silences []Silence `json:"Silences,omitempty"`
 }

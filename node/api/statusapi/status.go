@@ -74,12 +74,27 @@ func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.
 		}
 	}
 
+	result.Holds = holdsOf(store.View, nodes)
+
 	list, err := h.warningList(ctx, c.Scope, cluster, nodes)
 	addMissingWarnings(&list, ofLeader)
 	result.Warnings = list.Warnings
 	result.Silenced = list.Silenced
 	result.Silences = list.Silences
 	return result, err
+}
+
+// holdsOf returns GetStatusResult.Holds.
+func holdsOf(v state.View, nodes []*fleet.Node) map[string][]fleet.Hold {
+	const maxHosts = 20
+	locks := v.LockHolds()
+	all := map[string][]fleet.Hold{}
+	for _, n := range nodes {
+		if holds := append(v.HostHolds(n.ID), locks[n.ID]...); len(holds) > 0 && len(all) < maxHosts {
+			all[cmp.Or(n.Name, string(n.ID))] = holds
+		}
+	}
+	return all
 }
 
 // voterRestarting reports whether a reboot can explain the warnings about unreachable voters. That

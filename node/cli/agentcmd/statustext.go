@@ -5,6 +5,7 @@ package agentcmd
 import (
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
+	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
 )
 
@@ -90,12 +92,22 @@ func nodeCountsText(f *fleet.GetStatusResult) string {
 	return nodes
 }
 
+// heldHostsText says who keeps each host out of service.
+func heldHostsText(holds map[string][]fleet.Hold) string {
+	var hosts []string
+	for _, name := range slices.SortedFunc(maps.Keys(holds), nodeset.Compare) {
+		hosts = append(hosts, name+" by "+strings.Join(operator.Map(holds[name], fleet.Hold.String), ", "))
+	}
+	return strings.Join(hosts, "; ")
+}
+
 func writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
 	quorum := fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature"))
 
 	display.WriteProperties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
 		"nodes", nodeCountsText(f),
+		"drained", heldHostsText(f.Holds),
 		"quorum", quorum,
 		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),

@@ -37,7 +37,7 @@ Examples:
   fleet node drain web3 --reason 'new disk'
   fleet node drain web3 --before drain.sh --after undrain.sh --health health.sh` + holdExits,
 		Flags: cmdenv.Flags([]cli.Flag{
-			opt.Reason.Define("show `TEXT` as the reason in all views of the host"),
+			opt.Reason.Define("show `TEXT` as the reason in fleet status and fleet node show"),
 			patchflags.Opt.Before.Define("run the script `FILE` now, to take the host out of service"),
 			patchflags.Opt.After.Define("run the script `FILE` when the host is released, to return it to service"),
 			patchflags.Opt.Health.Define("require the script `FILE` to pass after --after"),
@@ -59,8 +59,8 @@ Examples:
   fleet node release web3
   fleet node release web3 --after corrected.sh` + holdExits,
 		Flags: cmdenv.Flags([]cli.Flag{
-			patchflags.Opt.After.Define("run the script `FILE` instead of the stored --after scripts"),
-			patchflags.Opt.Health.Define("require the script `FILE` to pass instead of the stored --health scripts"),
+			patchflags.Opt.After.Define("replace the stored --after scripts with the script `FILE`"),
+			patchflags.Opt.Health.Define("replace the stored --health scripts with the script `FILE`"),
 			opt.Holder.Define("also end the hold of the person `NAME`"),
 			opt.Force.Define("skip all checks, and release the host even if an --after script fails"),
 		}, holdFlags()),

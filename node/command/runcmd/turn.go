@@ -6,11 +6,14 @@ package runcmd
 
 import (
 	"context"
+	"io"
 	"slices"
 
 	"fleet/node/command/journal"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/system/pkgtool"
+	"fleet/node/system/service"
 )
 
 // A Turn is the permission of one run to interrupt the services of its host.
@@ -44,6 +47,16 @@ func (r *Runner) runInTurn(ctx context.Context, e *journal.Entry, j *job, turn T
 // wouldInterrupt makes a dry run of the steps that can interrupt a service, and reports whether one may change something.
 func (r *Runner) wouldInterrupt(ctx context.Context, e *journal.Entry, j *job, countUnchecked bool) bool {
 	report := changeReport{ignoresUnchecked: !countUnchecked}
-	checked := r.dryRun(ctx, e, j, &report, (*document.Step).MayInterrupt)
+	checked := r.dryRun(ctx, e, j, &report, func(s *document.Step) bool { return s.MayInterrupt() && !isDown(ctx, s.RestartedService()) })
 	return checked.State == fleet.Failed || report.needsChange()
+}
+
+// isDown reports whether systemd knows that a service does not run. Restarting it then interrupts nothing, and may repair it.
+func isDown(ctx context.Context, name string) bool {
+	if name == "" {
+		return false
+	}
+	tools := &pkgtool.Tools{Log: io.Discard}
+	unit, err := service.Client(tools.Query).Show(ctx, "ActiveState", name)
+	return err == nil && unit.Stopped()
 }

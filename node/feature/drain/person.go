@@ -77,7 +77,7 @@ func (p *Part) awaitTurn(ctx context.Context, t *runcmd.Task) error {
 		p.setAsking(t.Command, false)
 
 		if resp.Broken {
-			return fmt.Errorf("not drained, because its cluster is waiting for %s; try again when that member is back", resp.Wait)
+			return fmt.Errorf("not drained, because it would be waiting for %s; try again after that", resp.Wait)
 		}
 		if !PauseBeforeRetry(ctx) {
 			return context.Cause(ctx)

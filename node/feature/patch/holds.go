@@ -18,6 +18,7 @@ import (
 	"fleet/node/lib/textlist"
 	"fleet/node/spec/patchspec"
 	"fleet/node/system/pkgtool"
+	"fleet/node/system/service"
 )
 
 // holdsBeside returns the holds of the host whose patch state is in dir.
@@ -172,7 +173,7 @@ func (w *worker) whyUnfit(ctx context.Context) string {
 }
 
 // remainingDamage returns what patching has broken on the host and nobody has repaired, or "". It checks the
-// services again, but takes the packages from the last scan.
+// services again, but takes the packages from the last scan. Only a scan can accept that a service stays off.
 func remainingDamage(ctx context.Context, tools *pkgtool.Tools, dir string) (string, error) {
 	saved, err := Load(dir)
 	if err != nil || saved.Trouble == "" {
@@ -182,12 +183,42 @@ func remainingDamage(ctx context.Context, tools *pkgtool.Tools, dir string) (str
 		return "a package may be broken, until fleet patch scan finds none", nil
 	}
 
-	w := &worker{tools: tools, saved: saved, report: new(patchspec.Report)}
-	down, err := w.servicesLeftDown(ctx, saved.recheckPeriod())
-	if len(down) > 0 {
-		return patchspec.ServicesDown + strings.Join(down, ", "), nil
+	services := textlist.Union(serviceNames(saved.reportedServices()), saved.Unchecked)
+	if len(services) == 0 {
+		return "", nil
 	}
-	return "", err
+	expected := service.Expectation{Services: services, MayVanish: saved.MayVanish, Period: saved.recheckPeriod(), CountUptime: true}
+	problems, err := serviceClient(tools).AwaitStable(ctx, expected)
+	switch {
+	case err != nil:
+		return "", err
+	case len(problems) > 0:
+		return patchspec.ServicesDown + strings.Join(problemTexts(problems), ", "), nil
+	}
+	return "", forgetStoppedServices(ctx, dir)
+}
+
+// forgetStoppedServices records that the services which patching left down have recovered.
+func forgetStoppedServices(ctx context.Context, dir string) error {
+	const noCommand, noWait = "", 0
+	release, err := awaitLock(ctx, dir, noCommand, noWait)
+	if err != nil {
+		return errors.New("a patch command is running on the host")
+	}
+	defer release()
+
+	s, err := Load(dir)
+	if err != nil || s.Open != nil || s.Last == nil {
+		return err
+	}
+	if s.Last.Error == s.Last.ServicesProblem() {
+		s.Last.Error = ""
+	}
+	s.Last.Stopped, s.Unchecked = nil, nil
+	if s.Last.Drained == "" {
+		s.forgetDrain()
+	}
+	return s.save(dir)
 }
 
 // markDrained reports a host that patching or a reboot keeps out of service.

@@ -131,8 +131,14 @@ func TestRemainingDamage(t *testing.T) {
 		h.install(Order{})
 		same(t, "damage after the update", damageOf(h.aptHost), patchspec.ServicesDown+"db.service (failed)")
 
+		h.setService("LoadState=loaded ActiveState=inactive SubState=dead UnitFileState=enabled")
+		wantPart(t, damageOf(h.aptHost), "db.service") // reset-failed is no repair
+
 		h.setService(dbRunning)
 		same(t, "damage after the repair, without a scan", damageOf(h.aptHost), "")
+		saved, err := Load(h.Path("/state"))
+		testcheck.NoError(t, err)
+		same(t, "trouble after the repair", saved.Trouble+saved.Last.Problem(), "")
 	})
 
 	t.Run("package", func(t *testing.T) {

@@ -61,6 +61,7 @@ func New(h Host, i *inventory.Inventory, files *filestore.Store, drains *drain.P
 	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files, drains: drains}
 	drains.Follow(p.followHolds)
 	drains.Damage = func(ctx context.Context) (string, error) {
+		defer p.refreshInventory()
 		return remainingDamage(ctx, &pkgtool.Tools{Log: io.Discard, Root: root}, p.dir())
 	}
 	p.share = pkgshare.NewAgent(h, newShareServer(pkgtool.Tools{Root: root}))
