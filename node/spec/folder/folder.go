@@ -52,6 +52,8 @@ const (
 	MaxFiles = 20_000
 	MaxFile  = 4 << 20 // bytes
 
+	MaxFolder = 128 << 20 // bytes in all files of definitions
+
 	MaxImport = 64 << 20 // bytes per imported file
 )
 

@@ -74,6 +74,13 @@ func FormatHardeningException(stored []byte) ([]byte, error) {
 
 // selectionOf is like textsOf, but rejects an empty list, which would select all hosts.
 func selectionOf(key string, v *value) (scap.Labels, error) {
+	items := listOf(v)
+	for i := 1; i < len(items); i++ {
+		if err := checkSplitAtComma(items[i-1], items[i]); err != nil {
+			return nil, err
+		}
+	}
+
 	texts, err := textsOf(key, v)
 	if err == nil && len(texts) == 0 {
 		return nil, v.Errorf("%.140s is empty: to select all hosts, omit it", key)

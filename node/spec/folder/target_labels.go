@@ -23,8 +23,8 @@ import (
 func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 	previous := new(value)
 	return collectErrors(listOf(v), func(item *value) error {
-		if splitAtComma(previous, item) {
-			return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`, previous.Text, item.Text)
+		if err := checkSplitAtComma(previous, item); err != nil {
+			return err
 		}
 		previous = item
 
@@ -41,14 +41,18 @@ func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 	})
 }
 
-// splitAtComma recognizes the two items into which YAML splits [role=web,api]. The author probably
+// checkSplitAtComma rejects the two items into which YAML splits [role=web,api]. The author probably
 // meant one label with two values, but would get role=web and a second label named api. The parsed
 // list has no commas, so only the columns of the items show that there was no space between them.
-func splitAtComma(previous, item *value) bool {
+func checkSplitAtComma(previous, item *value) error {
 	widthWithComma := utf8.RuneCountInString(previous.Text) + 1
 	adjacent := item.Line == previous.Line && int(item.Column-previous.Column) == widthWithComma
 	bareWord := isText(item) && !strings.Contains(item.Text, "=")
-	return adjacent && bareWord && strings.Contains(previous.Text, "=")
+	if adjacent && bareWord && strings.Contains(previous.Text, "=") {
+		return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`,
+			previous.Text, item.Text)
+	}
+	return nil
 }
 
 // readShortLabels adds the filters of an item such as role=web, role!=db or {role: web} to t.

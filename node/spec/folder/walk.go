@@ -21,6 +21,9 @@ func definitionFiles(dir string) ([]string, error) {
 	if len(w.files) > MaxFiles {
 		return nil, fmt.Errorf("%s has more than %d files", dir, MaxFiles)
 	}
+	if w.bytes > MaxFolder {
+		return nil, fmt.Errorf("the definitions in %s exceed %d MiB", dir, MaxFolder>>20)
+	}
 	return w.files, errors.Join(w.problems...)
 }
 
@@ -28,6 +31,7 @@ type walker struct {
 	dir      string
 	seen     map[string]bool // real paths of directories
 	files    []string
+	bytes    int64 // their total size, without the part of a file that is never read
 	problems []error
 }
 
@@ -75,6 +79,7 @@ func (w *walker) walk(rel string, parents []string) {
 			w.problems = append(w.problems, fmt.Errorf("%s is not a regular file", file))
 		default:
 			w.files = append(w.files, path.Join(rel, entry.Name()))
+			w.bytes += min(info.Size(), MaxFile)
 		}
 	}
 }

@@ -1,10 +1,14 @@
 package folder
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fleet/node/lib/testcheck"
 )
 
 // linked builds prod/ and common/ with one parameter each, plus symbolic links.
@@ -68,5 +72,17 @@ func TestWriteThroughLinks(t *testing.T) {
 		if items, err := Read(filepath.Join(dir, "common")); err != nil || formatItems(items) != "Parameter /ntp=3\n" {
 			t.Errorf("%s: the target has %q, %v", link, formatItems(items), err)
 		}
+	}
+}
+
+func TestLargeFolderIsRejectedUnread(t *testing.T) {
+	dir := t.TempDir()
+	for i := range MaxFolder/MaxFile + 1 {
+		path := filepath.Join(dir, fmt.Sprint(i, ".yaml"))
+		testcheck.NoError(t, errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, MaxFile)))
+	}
+
+	if _, err := Read(dir); err == nil || !strings.HasSuffix(err.Error(), "exceed 128 MiB") {
+		t.Errorf("got %.200v, want only the limit", err)
 	}
 }
