@@ -46,7 +46,7 @@ func withStandingWork(env *cmdenv.Env, noun string, commands []*cli.Command) []*
 	previewedVerbs := strings.Fields(previewed[noun])
 	for _, cmd := range commands {
 		if slices.Contains(previewedVerbs, cmd.Name) {
-			env.Previewed(cmd)
+			env.Previewed(strings.TrimSpace(noun+" "+cmd.Name), cmd)
 		}
 		if typ := covering[noun]; typ != "" && (cmd.Name == "ls" || cmd.Name == "show") {
 			env.WithCoverage(cmd, typ)

@@ -102,6 +102,15 @@ func HostSelectors(d *Document, parameters map[string][]string) ([]hosttemplate.
 	return slices.CompactFunc(selectors, slices.Equal), nil
 }
 
+// UnguardedSelectors returns those of HostSelectors for which a template does not say whether the list may be empty.
+func UnguardedSelectors(d *Document, parameters map[string][]string) (selectors []hosttemplate.Selector) {
+	texts, _ := templatesOf(d, parameters) //nolint:errcheck // HostSelectors reports it
+	for _, text := range texts {
+		selectors = append(selectors, hosttemplate.UnguardedSelectors(text)...)
+	}
+	return selectors
+}
+
 // templatesOf returns the templates that a command renders on any platform.
 func templatesOf(d *Document, parameters map[string][]string) (texts []string, _ error) {
 	for _, platform := range platforms {

@@ -41,7 +41,7 @@ func OwnerOption(c *cli.Context) (fleet.OperatorName, error) {
 
 // Opt has the flags that this package reads or defines.
 var Opt = flagdef.Bind[struct {
-	All, DryRun, Online, Quiet, Stale, Yes flagdef.Bool
+	All, DryRun, Force, Online, Quiet, Stale, Yes flagdef.Bool
 
 	Connect, Exclude, Label, Node, Target flagdef.List
 

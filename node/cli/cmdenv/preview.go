@@ -35,7 +35,10 @@ const (
 // Previewed makes a command print the standing work that its change stops or narrows, and adds
 // --dry-run. A command that makes several changes, or asks for confirmation, must call Rehearse
 // first. It must not change anything else before its first request.
-func (e *Env) Previewed(cmd *cli.Command) {
+func (e *Env) Previewed(name string, cmd *cli.Command) {
+	if slices.Contains(guardedRemovals, name) {
+		cmd.Flags = Flags([]cli.Flag{Opt.Force.Define("delete even what a window, association or other work uses")}, cmd.Flags)
+	}
 	if FlagOf(cmd, Opt.DryRun.Name) == nil {
 		// In the help, the flag precedes the connection flags.
 		isCredential := func(f cli.Flag) bool { return hasName(f, Opt.Credential.Name) }
@@ -49,7 +52,7 @@ func (e *Env) Previewed(cmd *cli.Command) {
 		if Opt.DryRun.Get(c) {
 			return e.dryRunAction(c, action)
 		}
-		c.Context = client.WithReviewer(c.Context, e.reviewerFor(c))
+		c.Context = client.WithReviewer(c.Context, e.reviewerFor(c, name))
 		return action(c)
 	}
 }
@@ -84,17 +87,51 @@ func Rehearse(c *cli.Context, api *client.Client, do func(context.Context) error
 	return err
 }
 
-// reviewerFor returns the reviewer of a command. It is like WarnOfConsequences, but at a terminal it
-// asks before a change that empties a list of hosts.
-func (e *Env) reviewerFor(c *cli.Context) client.Reviewer {
+// guardedRemovals are the commands that need --force to remove what standing work uses.
+var guardedRemovals = []string{"param rm", "document rm", "package rm", "baseline rm"}
+
+// emptiesByMistake are the commands in which a typo can empty a template's list of hosts. Other commands that
+// can empty it remove a host or someone's access, which must not be held up.
+var emptiesByMistake = []string{"apply", "node label", "state put", "document put", "document label"}
+
+// reviewerFor returns the reviewer of a command. It is like WarnOfConsequences, but refuses a change that empties a
+// list of hosts, or removes something that is in use. A terminal asks instead.
+func (e *Env) reviewerFor(c *cli.Context, command string) client.Reviewer {
 	return func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-		consequences, err := e.warnOfConsequences(ctx, api, changes)
-		empties := slices.ContainsFunc(consequences, func(one fleet.Consequence) bool { return one.Effect == fleet.EffectEmpties })
-		if empties && e.InTTY {
-			return e.ConfirmUnlessYes(c, "Leave that list empty?")
+		result, err := e.warnOfConsequences(ctx, api, changes)
+		if err != nil {
+			return err
 		}
-		return err
+		has := func(effect string) bool {
+			return slices.ContainsFunc(result.Consequences, func(one fleet.Consequence) bool { return one.Effect == effect })
+		}
+
+		guardsRemoval := slices.Contains(guardedRemovals, command) && !Opt.Force.Get(c)
+		stopsWork := has(fleet.EffectStops) || len(result.InUse) > 0
+		switch {
+		case guardsRemoval && stopsWork:
+			return e.confirmRemoval(result.InUse)
+		case has(fleet.EffectEmpties) && e.InTTY && !Opt.Yes.Get(c):
+			return e.Confirm("Leave that list empty?")
+		case has(fleet.EffectEmpties) && slices.Contains(emptiesByMistake, command):
+			return fleet.Errorf(fleet.Conflict, "the change would empty a list of hosts; nothing was changed").
+				WithHint(`if the list may be empty, say so in the template: {{ range hosts "KEY=VALUE" | atLeast 0 }}`)
+		}
+		return nil
 	}
+}
+
+// confirmRemoval refuses to remove definitions that are in use. The warnings have named any other work that stops.
+func (e *Env) confirmRemoval(inUse []fleet.DefinitionInUse) error {
+	problem := "it is in use"
+	if len(inUse) > 0 {
+		problem = fmt.Sprintf("association %s uses %s", inUse[0].Association, inUse[0].Name)
+	}
+	if e.InTTY {
+		return e.Confirm("Delete it although " + problem + "?")
+	}
+	return fleet.Errorf(fleet.Conflict, "nothing was deleted, because %s", problem).
+		WithHint("change or remove that work first, or add --force")
 }
 
 // WarnOfConsequences is a client.Reviewer that only prints warnings.
@@ -103,18 +140,19 @@ func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, change
 	return err
 }
 
-func (e *Env) warnOfConsequences(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) ([]fleet.Consequence, error) {
-	result, err := standing.Preview(ctx, api, changes, consequencesOnly)
+func (e *Env) warnOfConsequences(ctx context.Context, api *client.Client,
+	changes []fleet.ProposedChange) (*fleet.PreviewChangesResult, error) {
+	result, err := standing.Preview(ctx, api, changes, consequencesOnly) // result is never nil
 	if fleet.KindOf(err) == fleet.NoQuorum || ctx.Err() != nil {
-		return nil, err
+		return result, err
 	}
 
-	// Any other failure must not prevent the change. result is not nil even then.
+	// Any other failure must not prevent the change.
 	if err != nil {
 		e.Notes([]string{"cannot check what this change stops or narrows: " + err.Error()})
 	}
 	e.WarningLines(standing.SideEffects(result.Consequences))
-	return result.Consequences, nil
+	return result, nil
 }
 
 func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) error {

@@ -39,7 +39,8 @@ type Part struct {
 	// Namesakes are the hosts that it excludes only because they have the names of excluded hosts.
 	Namesakes []*fleet.Node
 
-	// Lists returns the hosts that its templates list. It is nil if the command is not known.
+	// Lists returns the hosts that its templates list, without the empty lists that they provide for. It is
+	// nil if the command is not known.
 	Lists func() []hosttemplate.Group
 }
 
@@ -51,7 +52,11 @@ func (p *Part) describeCommand(r *run, command *bound) {
 	view, owner := r.View, r.owner
 	p.Lists = func() []hosttemplate.Group {
 		groups, _ := HostGroups(view, owner, command.document, command.req.Parameters) //nolint:errcheck // lists that are too large are not empty
-		return groups
+		unguarded := document.UnguardedSelectors(command.document, command.req.Parameters)
+		return slices.DeleteFunc(groups, func(g hosttemplate.Group) bool {
+			isThis := func(s hosttemplate.Selector) bool { return slices.Equal(s, g.Selector) }
+			return len(g.Members) == 0 && !slices.ContainsFunc(unguarded, isThis)
+		})
 	}
 }
 

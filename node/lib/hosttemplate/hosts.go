@@ -84,7 +84,19 @@ func checkSelector(tree *parse.Tree, command *parse.CommandNode) error {
 
 // Selectors returns the valid selectors of a template. It ignores mistakes, because a host
 // reports those when it renders the template.
-func Selectors(text string) (all []Selector) {
+func Selectors(text string) []Selector {
+	return selectors(text, func(*parse.PipeNode) bool { return true })
+}
+
+// UnguardedSelectors is like Selectors, but omits the calls whose result goes through atLeast. Their
+// author has decided what an empty list means.
+func UnguardedSelectors(text string) []Selector {
+	return selectors(text, func(pipe *parse.PipeNode) bool {
+		return !slices.ContainsFunc(pipe.Cmds, func(command *parse.CommandNode) bool { return calls(command, "atLeast") })
+	})
+}
+
+func selectors(text string, includes func(*parse.PipeNode) bool) (all []Selector) {
 	t, err := template.New("").Funcs(new(values).functions()).Parse(text)
 	if err != nil {
 		return nil
@@ -92,7 +104,7 @@ func Selectors(text string) (all []Selector) {
 
 	eachPipeline(t.Root, func(pipe *parse.PipeNode) {
 		for _, command := range pipe.Cmds {
-			if !calls(command, "hosts") {
+			if !calls(command, "hosts") || !includes(pipe) {
 				continue
 			}
 			if selector, err := selectorOf(command); err == nil {
