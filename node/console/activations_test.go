@@ -14,7 +14,7 @@ import (
 // therefore keep. Once they are revoked, it is no longer listed.
 func (c *team) testJoinToken(t *testing.T) {
 	rules := &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{"CreateActivation"}}}}
-	_, err := access.PutRole(t.Context(), c.admin, "adder", rules, nil)
+	_, err := access.PutRole(t.Context(), c.admin, "adder", rules)
 	testcheck.NoError(t, err)
 	c.corp.Groups = append(slices.Clip(c.corp.Groups), fleet.GroupRoles{Group: "adders", Roles: []string{"adder"}})
 	c.putProvider(t, "corp", c.corp)

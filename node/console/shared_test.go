@@ -114,7 +114,7 @@ func startTeam(t *testing.T) *team {
 			Operations: []string{"SendCommand", "CancelCommand", "StartSession", "DefineParameter"}, Labels: map[string]string{"role": role}, Paths: []string{"/" + role},
 		}}}
 		testcheck.NoError(t, access.NormalizeRole(role, rules))
-		_, err = access.PutRole(ctx, admin, role, rules, nil)
+		_, err = access.PutRole(ctx, admin, role, rules)
 		testcheck.NoError(t, err)
 		provider.Groups = append(provider.Groups, fleet.GroupRoles{Group: role + "-team", Roles: []string{role}})
 	}

@@ -24,7 +24,7 @@ func TestUpdateDoesNotWidenAnotherOwnersWindow(t *testing.T) {
 		_, err := access.PutRole(ctx, admin, team, &fleet.AccessRole{Rules: []fleet.AccessRule{
 			{Operations: []string{"DefineWindow"}},
 			{Operations: []string{"SendCommand"}, Labels: map[string]string{"team": team}},
-		}}, nil)
+		}})
 		testcheck.NoError(t, err)
 	}
 

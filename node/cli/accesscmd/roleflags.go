@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -54,26 +55,28 @@ func givenFlags(c *cli.Context, flags ...flagdef.Flag) []string {
 }
 
 // checkRoleFlags rejects flags that contradict each other. A role's rules come from exactly one
-// source, which other flags then limit. Only --refresh alone needs none: it uses the stored role.
+// source, which other flags then limit. --merge, and --refresh alone, use the stored role.
 func checkRoleFlags(c *cli.Context) error {
 	sources := givenFlags(c, opt.May, opt.From, opt.File)
 	limits := givenFlags(c, cmdenv.Opt.Label, opt.Voters, opt.DocumentList, opt.AccountList, opt.Group, opt.Path, opt.Prefix,
 		opt.Approver, opt.Approvals, opt.NoApprovers, opt.TunnelList, opt.MaxDuration, opt.KillAtExpiry, opt.AddPath)
 	approverSources := givenFlags(c, opt.File, opt.Approver, opt.Approvals)
 	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
-	limitsCommands := flagdef.AnySet(c, opt.DocumentList, opt.AccountList)
+	merges := defverbs.Opt.Merge.Get(c)
+	limitsCommands := merges || flagdef.AnySet(c, opt.DocumentList, opt.AccountList)
 
 	switch {
 	case len(sources) > 1:
 		return cmdenv.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
-	case len(sources) == 0 && !onlyRefresh:
-		return cmdenv.Usagef("specify what the role allows with --may, --from or --file").
-			WithHint("put replaces the whole role; to add limits to it, use --from %s", c.Args().First())
+	case len(sources) == 0 && !onlyRefresh && !merges:
+		return errNoRules()
+	case merges && flagdef.AnySet(c, opt.From, opt.File):
+		return cmdenv.Usagef("--merge cannot be used with --%s, which replaces the rules", sources[0])
 	case opt.NoApprovers.Get(c) && len(approverSources) > 0:
 		return cmdenv.Usagef("--no-approvers cannot be used with --%s", approverSources[0])
 	case opt.File.IsSet(c) && len(limits) > 0:
 		return cmdenv.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
-	case opt.May.IsSet(c) && opt.Refresh.Get(c):
+	case opt.May.IsSet(c) && opt.Refresh.Get(c) && !merges:
 		return cmdenv.Usagef("--refresh cannot be used with --may, which always pins the current versions")
 	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && !limitsCommands:
 		return cmdenv.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
@@ -81,22 +84,37 @@ func checkRoleFlags(c *cli.Context) error {
 	return nil
 }
 
-// applyRoleFlags applies the flags to a role and checks the result.
-func applyRoleFlags(c *cli.Context, role *fleet.AccessRole) error {
-	if opt.Description.IsSet(c) {
-		role.Description = opt.Description.Get(c)
-	}
-	if opt.MaxDuration.IsSet(c) {
-		role.MaxDuration = opt.MaxDuration.Get(c)
-		if strings.EqualFold(role.MaxDuration, "none") {
-			role.MaxDuration = ""
+func errNoRules() error {
+	return cmdenv.Usagef("specify what the role allows with --may, --from or --file").WithHint("to change a stored role, add --merge")
+}
+
+// changeRole is defverbs.Edit.Apply for a role that is not copied. The limits of the flags replace the role's own.
+func changeRole(c *cli.Context, role *fleet.AccessRole) error {
+	if opt.May.IsSet(c) {
+		if err := access.SetOperations(role, opt.May.Get(c)); err != nil {
+			return err
 		}
 	}
-	if opt.KillAtExpiry.IsSet(c) {
-		role.KillAtExpiry = opt.KillAtExpiry.Get(c)
+	if len(role.Rules) == 0 {
+		return errNoRules()
 	}
 
-	if err := applyApproverFlags(c, role); err != nil {
+	if opt.Voters.IsSet(c) {
+		for i := range role.Rules {
+			role.Rules[i].Voters = false
+		}
+	}
+	return applyRoleFlags(c, role, func(l access.Limits, role *fleet.AccessRole) error { return l.Replace(role, opt.Parameter.Get(c)) })
+}
+
+// narrowRole applies the flags to a copied role. Their limits add to the role's own.
+func narrowRole(c *cli.Context, role *fleet.AccessRole) error {
+	return applyRoleFlags(c, role, access.Limits.Apply)
+}
+
+// applyRoleFlags applies the flags to a role and checks the result.
+func applyRoleFlags(c *cli.Context, role *fleet.AccessRole, applyLimits func(access.Limits, *fleet.AccessRole) error) error {
+	if err := applyTerms(c, role); err != nil {
 		return err
 	}
 
@@ -109,7 +127,7 @@ func applyRoleFlags(c *cli.Context, role *fleet.AccessRole) error {
 		Prefixes:  opt.Prefix.Get(c),
 		Tunnels:   opt.TunnelList.Get(c),
 	}
-	if err := limits.Apply(role); err != nil {
+	if err := applyLimits(limits, role); err != nil {
 		return asRoleFlags(err)
 	}
 	access.AllowReading(role, opt.AddPath.Get(c))
@@ -117,6 +135,19 @@ func applyRoleFlags(c *cli.Context, role *fleet.AccessRole) error {
 		return asRoleFlags(err)
 	}
 	return asRoleFlags(access.NormalizeRole(c.Args().First(), role))
+}
+
+// applyTerms applies the flags that do not concern the rules.
+func applyTerms(c *cli.Context, role *fleet.AccessRole) error {
+	opt.Description.Update(c, &role.Description)
+	if opt.MaxDuration.IsSet(c) {
+		role.MaxDuration = opt.MaxDuration.Get(c)
+		if strings.EqualFold(role.MaxDuration, "none") {
+			role.MaxDuration = ""
+		}
+	}
+	opt.KillAtExpiry.Update(c, &role.KillAtExpiry)
+	return applyApproverFlags(c, role)
 }
 
 // applyApproverFlags changes a role's approvers. New approvers keep the required number of approvals,

@@ -1,19 +1,21 @@
 package accesscmd
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/defverbs"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/folder"
+	"fleet/node/spec/policy"
 )
 
 func rolePutCommand(env *cmdenv.Env) *cli.Command {
@@ -46,12 +48,13 @@ allows no hooks or overrides, and a parameter that is run as a command is allowe
 
 With approvers, holders can only read the role's hosts and documents until a request is
 approved: see "fleet access request" and "fleet run --request". --from and --refresh keep
-the approvers, unless you name others. To remove them, use --no-approvers or a file.
+the approvers, unless you name others. To remove them, use --no-approvers or --replace.
 
 --max-duration limits each lease and login with the role, or with approvers each approved
 lease. It does not limit an operator's own key. --tunnel allows only "ssh -N -L" and
 port forwarding to the destination, as the host resolves it.
 
+` + defverbs.EditHelp + `
 Changes take effect immediately for everyone who holds the role.
 
 Examples:
@@ -59,12 +62,13 @@ Examples:
   fleet role put helpdesk --may SendCommand --document Restart-App --parameter Service=nginx --label env=prod
   fleet role put deployer --may SendCommand --account deploy --label role=web
   fleet role put web-admins --may StartSession --account +personal --group sudo --label role=web
+  fleet role put web-admins --max-duration 8h --merge
   fleet role put web-patcher --from patcher --label role=web
   fleet role put db-admin --may SendCommand --label role=db --approver role:dba --approvals 2
   fleet role put db-reader --may StartSession --label role=db --tunnel localhost:5432 --max-duration 8h
   fleet role put web-lead -f web-lead.yaml
   fleet role put helpdesk --refresh` + cmdenv.RequestExits,
-		Flags: cmdenv.Flags(rolePutFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+		Flags: cmdenv.Flags(rolePutFlags(), defverbs.EditFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, rolePut)
 }
 
@@ -73,86 +77,110 @@ func rolePut(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	// Read a role from --may or --file before connecting, so that its errors need no connection.
-	name := c.Args().First()
-	role, err := localRole(env, c)
+	// These errors need no connection.
+	edit := defverbs.Edit[fleet.AccessRole]{Apply: func(role *fleet.AccessRole) error { return changeRole(c, role) }}
+	edits := opt.May.IsSet(c) || defverbs.Opt.Merge.Get(c)
+	var role *fleet.AccessRole
+	var err error
+	if edits {
+		err = edit.Check(c)
+	} else if opt.File.IsSet(c) {
+		role, err = roleOfFile(env, c)
+	}
 	if err != nil {
 		return err
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		if role != nil {
-			return storeRole(env, c, api, name, role, nil)
+		name := c.Args().First()
+		var warnings []fleet.Warning
+		pinner := access.NewPinner(definitions.Store(c.Context, api))
+		edit.Complete = func(role *fleet.AccessRole) (err error) {
+			warnings, err = pinner.Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
+			return err
 		}
-		copied, ifVersion, err := copiedRole(c, api, name)
+
+		switch {
+		case edits:
+			role, err = edit.OfDefinition(env, c, api, fleet.RoleType, name, roleParser(name))
+		case role != nil:
+			err = edit.Complete(role)
+		default:
+			role, err = copiedRole(env, c, api, name, edit.Complete)
+		}
 		if err != nil {
 			return err
 		}
-		return storeRole(env, c, api, name, copied, ifVersion)
+		return storeRole(env, c, api, role, pinner, warnings)
 	})
 }
 
-// localRole returns the role of --may or --file, or nil if it is copied from the fleet.
-func localRole(env *cmdenv.Env, c *cli.Context) (role *fleet.AccessRole, err error) {
-	switch {
-	case opt.May.IsSet(c):
-		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: opt.May.Get(c)}}}
-	case opt.File.IsSet(c):
-		path := opt.File.Get(c)
-		b, err := env.ReadBytes(path, folder.MaxRoleFile)
-		if err != nil {
-			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
-		}
-		if role, err = access.ReadRole(c.Args().First(), b); err != nil {
-			return nil, cmdenv.Usagef("%s: %v", path, err)
-		}
-	default:
-		return nil, nil
+func roleParser(name string) func([]byte) (*fleet.AccessRole, error) {
+	return func(content []byte) (*fleet.AccessRole, error) { return policy.Parse(name, content) }
+}
+
+func roleOfFile(env *cmdenv.Env, c *cli.Context) (*fleet.AccessRole, error) {
+	path := opt.File.Get(c)
+	b, err := env.ReadBytes(path, folder.MaxRoleFile)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
-	return role, applyRoleFlags(c, role)
+	role, err := access.ReadRole(c.Args().First(), b)
+	if err != nil {
+		return nil, cmdenv.Usagef("%s: %v", path, err)
+	}
+	return role, narrowRole(c, role)
 }
 
 // copiedRole applies the flags to a stored or built-in role: that of --from, or else name itself.
-// If it copies name, it returns the version that it read, so that a concurrent change is not lost.
-func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.AccessRole, ifVersion *uint32, err error) {
-	from := name
-	if opt.From.IsSet(c) {
-		from = opt.From.Get(c)
-	}
+func copiedRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
+	pin func(*fleet.AccessRole) error) (*fleet.AccessRole, error) {
+	from := cmp.Or(opt.From.Get(c), name)
 	source, err := access.FindRole(c.Context, api, from)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	// from can differ from name and still be the same role, as in --from NAME:VERSION.
-	role = &source.AccessRole
+	copied := &source.AccessRole
 	if from == name {
-		ifVersion = &source.Version
+		c.Context = definitions.Expect(c.Context, fleet.RoleType, name, source.Version)
 	} else if source.Name != name {
-		role.Description = "" // the source role's description would not reflect the new limits
+		copied.Description = "" // it would not reflect the new limits
 	}
-	return role, ifVersion, applyRoleFlags(c, role)
+	if err := narrowRole(c, copied); err != nil {
+		return nil, err
+	}
+	if source.Name == name {
+		return copied, pin(copied)
+	}
+
+	apply := func(role *fleet.AccessRole) error {
+		if isStored := len(role.Rules) > 0; isStored {
+			return errors.Join(applyTerms(c, role), errors.New("the copied rules cannot be merged"))
+		}
+		*role = *copied
+		return nil
+	}
+	return defverbs.Edit[fleet.AccessRole]{Apply: apply, Complete: pin}.OfDefinition(env, c, api, fleet.RoleType, name, roleParser(name))
 }
 
-// storeRole pins the documents of a role, stores it, and prints it with its warnings. Unless
-// ifVersion is nil, the stored role must still have that version.
-func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, role *fleet.AccessRole, ifVersion *uint32) error {
+// storeRole stores a role that pinner has pinned with some warnings, and prints both.
+func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, role *fleet.AccessRole, pinner *access.Pinner,
+	warnings []fleet.Warning) error {
+	name := c.Args().First()
 	old, err := access.StoredRole(c.Context, api, name)
 	if err != nil {
 		return err
 	}
-	if err := checkApproversKept(c, name, old.Approvers, role.Approvers); err != nil {
-		return err
+	if opt.File.IsSet(c) && old.Approvers != nil && role.Approvers == nil && !defverbs.Opt.Replace.Get(c) {
+		return cmdenv.Usagef("role %s has approvers, and this file would let its holders use it without approval", name).
+			WithHint("add Approvers to the file; to remove them, add --replace")
 	}
-
-	pinner := access.NewPinner(definitions.Store(c.Context, api))
-	warnings, err := pinner.Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
-	if err != nil {
-		return err
+	warnings = append(warnings, access.ReviewRoleApprovers(c.Context, api, name, old.Approvers, role.Approvers)...)
+	if opt.File.IsSet(c) {
+		warnings = append(warnings, access.DroppedLimits(name, old, role)...)
 	}
-	warnings = slices.Concat(warnings,
-		access.ReviewRoleApprovers(c.Context, api, name, old.Approvers, role.Approvers),
-		access.DroppedLimits(name, old, role))
 
 	// Warnings normally follow the role. In a dry run, PutRole only previews the change and returns an
 	// error that ends the command (see Env.Previewed), so print them now.
@@ -161,7 +189,7 @@ func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
 		warnings = nil
 	}
 
-	done, err := access.PutRole(c.Context, api, name, role, ifVersion)
+	done, err := access.PutRole(c.Context, api, name, role)
 	if err != nil {
 		return err
 	}
@@ -184,16 +212,4 @@ func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string,
 	err = env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: table})
 	env.WarningLines(warnings)
 	return err
-}
-
-// checkApproversKept rejects a change that removes a role's approvers merely by omitting their flags.
-func checkApproversKept(c *cli.Context, name string, before, after *fleet.Approvers) error {
-	dropsApprovers := before != nil && after == nil
-	deliberate := opt.File.IsSet(c) || opt.NoApprovers.Get(c)
-	if dropsApprovers && !deliberate {
-		return cmdenv.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
-			WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers",
-				strings.Join(before.From, ","), before.Required)
-	}
-	return nil
 }

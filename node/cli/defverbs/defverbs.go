@@ -6,7 +6,7 @@ import "fleet/node/cli/flagdef"
 
 // Opt has the flags that this package reads or defines.
 var Opt = flagdef.Bind[struct {
-	BuiltIn, Content, Remove flagdef.Bool
+	BuiltIn, Content, Merge, Remove, Replace flagdef.Bool
 
 	Each, Name, Runbook, Schedule flagdef.String
 }]()

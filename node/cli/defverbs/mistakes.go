@@ -26,8 +26,8 @@ func ReportMistakes(env *cmdenv.Env, mistakes []fleet.Warning, strict bool) erro
 	if !strict || len(distinct) == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "--strict found %s; nothing was stored", display.Count(len(distinct), "mistake")).
-		WithHint("fix the warnings above, or omit --strict")
+	return fleet.Errorf(fleet.Conflict, "found %s; nothing was stored", display.Count(len(distinct), "mistake")).
+		WithHint("fix the warnings above; to go ahead despite them, use --strict=false")
 }
 
 // PrintRuleWarnings prints a rule's problem and warnings to stderr.

@@ -57,7 +57,8 @@ type PutLine struct {
 // PutInput is a window or association as the command line gives it.
 type PutInput[T any] struct {
 	Name    string
-	Content *T                // nil keeps the stored content
+	Content *T                // of a file; if this and Apply are nil, the stored content stays
+	Apply   func(*T) error    // of flags; see Edit
 	Explain func(error) error // attributes an error to its flag or file
 	File    definitions.File
 
@@ -66,9 +67,29 @@ type PutInput[T any] struct {
 	Paused bool
 }
 
+// FromFlags returns the input of a put with flags, after checking them as far as is possible without a connection.
+func FromFlags[T any](c *cli.Context, name string, apply func(*T) error, explain func(error) error) (PutInput[T], error) {
+	return PutInput[T]{Name: name, Apply: apply, Explain: explain}, Edit[T]{Apply: apply}.Check(c)
+}
+
+// Result returns the content to store, after calling complete with it. It is nil if the stored content stays.
+func (in PutInput[T]) Result(env *cmdenv.Env, c *cli.Context, api *client.Client, typ string,
+	parse func([]byte) (*T, error), complete func(*T) error) (*T, error) {
+	switch {
+	case in.Apply != nil:
+		return Edit[T]{Apply: in.Apply, Complete: complete}.OfDefinition(env, c, api, typ, in.Name, parse)
+	case in.Content != nil && complete != nil:
+		return in.Content, complete(in.Content)
+	}
+	return in.Content, nil
+}
+
 // ReadPutFile reads and parses the file given to a "put" command. parse may leave
 // PutInput.Explain nil.
-func ReadPutFile[T any](env *cmdenv.Env, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
+func ReadPutFile[T any](env *cmdenv.Env, c *cli.Context, l PutLine, parse func([]byte) (PutInput[T], error)) (in PutInput[T], _ error) {
+	if err := CheckNoMerge(c); err != nil {
+		return in, err
+	}
 	base, content, err := env.ReadDefinition(l.Path)
 	if err != nil {
 		return in, err

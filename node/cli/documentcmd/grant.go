@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
+	"fleet/node/spec/definition"
 )
 
 // GrantVerb is the name of the subcommand "fleet param grant".
@@ -39,6 +40,9 @@ You become the owner, unless a service account owns the grant or you name one wi
 of an existing grant; pass your own name to take it over.
 
 A NAME without a slash grants only that parameter. Before a PATH, "put" is optional.
+A grant has an entry for each selection of hosts, and the other entries always stay.
+
+` + defverbs.EditHelp + `
 
 Examples:
   fleet param grant /app/ --label role=web
@@ -49,7 +53,7 @@ Examples:
 					cmdenv.Opt.Label.Define("select hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 					cmdenv.Opt.All.Define("select all hosts", "a"),
 					opt.User.Define("allow the account `NAME` in addition to root; may be repeated"),
-				}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+				}, defverbs.EditFlags(), cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.OneArg, grantPut),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
@@ -139,10 +143,41 @@ func grantPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
+		if reader != nil {
+			if reader, err = editReader(env, c, api, name, reader); err != nil {
+				return err
+			}
+		}
 		done, err := params.PutGrant(c.Context, api, name, reader, owner, env.WarningLines)
 		if err != nil {
 			return err
 		}
 		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
 	})
+}
+
+// editReader returns the entry to store for the hosts of given.
+func editReader(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, given *fleet.Reader) (*fleet.Reader, error) {
+	findEntry := func(content []byte) (entry *fleet.Reader, _ error) {
+		grant, err := definition.ParseGrant(content)
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(grant.Readers, func(r fleet.Reader) bool { return r.Hosts() == given.Hosts() }); i >= 0 {
+			entry = &grant.Readers[i]
+		}
+		return entry, nil
+	}
+
+	edit := defverbs.Edit[fleet.Reader]{Apply: func(r *fleet.Reader) error {
+		r.Labels = given.Labels
+		if opt.User.IsSet(c) {
+			r.Users = given.Users
+		}
+		return nil
+	}}
+	if err := edit.Check(c); err != nil {
+		return nil, err
+	}
+	return edit.OfDefinition(env, c, api, fleet.GrantType, name, findEntry)
 }

@@ -24,8 +24,10 @@ func notifyPutCommand(env *cmdenv.Env) *cli.Command {
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a notification",
 		Description: `Sends new events to one sink if they match a preset or the pattern, and if the owner may
 read them. You become the owner, unless a service account owns the notification or you
-name one with --owner. The flags replace the whole notification; --owner alone changes
-only the owner. Events that are waiting go to the new sink.
+name one with --owner. --owner alone changes only the owner. Events that are waiting go
+to the new sink.
+
+` + defverbs.EditHelp + `
 
 Presets for --on:
   failure                                   whatever needs attention
@@ -55,7 +57,7 @@ Examples:
   fleet notify put --file oncall.yaml` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(notificationFlags(), []cli.Flag{
 			opt.File.Define("read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
-		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, defverbs.EditFlags(), cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.AnyArgs, notifyPut)
 }
 
@@ -145,7 +147,7 @@ func readNotification(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fle
 	case line.Path != "" && defined:
 		return in, cmdenv.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
 	case line.Path != "":
-		return defverbs.ReadPutFile(env, line, parseNotificationFile)
+		return defverbs.ReadPutFile(env, c, line, parseNotificationFile)
 	case line.Name == "":
 		return in, cmdenv.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
 	}
@@ -157,9 +159,12 @@ func readNotification(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fle
 		return in, nil
 	}
 
-	in.Explain = byNotificationFlag
-	in.Content, err = notificationOfFlags(env, c)
-	return in, err
+	files, err := readNotificationFiles(env, c)
+	if err != nil {
+		return in, err
+	}
+	apply := func(n *fleet.Notification) error { return applyNotificationFlags(c, files, n) }
+	return defverbs.FromFlags(c, line.Name, apply, byNotificationFlag)
 }
 
 func parseNotificationFile(content []byte) (in defverbs.PutInput[fleet.Notification], _ error) {
@@ -170,117 +175,129 @@ func parseNotificationFile(content []byte) (in defverbs.PutInput[fleet.Notificat
 	return defverbs.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
 }
 
-func checkNotificationFlags(c *cli.Context) error {
+// selectSink gives n an empty sink if the flags name one of another type.
+func selectSink(c *cli.Context, n *fleet.Notification) error {
 	sinks := flagdef.Names(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3)
 	sinks = slices.DeleteFunc(sinks, func(name string) bool { return !c.IsSet(name) })
+	hasSink := n.Webhook != nil || n.Slack != nil || n.Teams != nil || n.Mail != nil || n.Syslog != nil || n.S3 != nil
 	switch {
+	case len(sinks) == 0 && hasSink:
+		return nil
 	case len(sinks) == 0:
 		return cmdenv.Usagef("specify a sink: --webhook, --slack, --teams, --mail-to, --syslog or --s3").
-			WithHint("put replaces the whole notification")
+			WithHint("to change a stored notification, add --merge")
 	case len(sinks) > 1:
 		return cmdenv.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).
 			WithHint("create one notification for each sink")
-	case opt.Pattern.IsSet(c) && opt.PatternFile.IsSet(c):
-		return cmdenv.Usagef("--pattern cannot be used with --pattern-file")
+	}
+
+	n.Webhook = sinkIf(opt.Webhook.IsSet(c), n.Webhook)
+	n.Slack = sinkIf(opt.Slack.IsSet(c), n.Slack)
+	n.Teams = sinkIf(opt.Teams.IsSet(c), n.Teams)
+	n.Mail = sinkIf(opt.MailTo.IsSet(c), n.Mail)
+	n.Syslog = sinkIf(opt.Syslog.IsSet(c), n.Syslog)
+	n.S3 = sinkIf(opt.S3.IsSet(c), n.S3)
+	return nil
+}
+
+func sinkIf[T any](selected bool, stored *T) *T {
+	if !selected {
+		return nil
+	}
+	return cmp.Or(stored, new(T))
+}
+
+// applySinkFlags changes the sink of n.
+func applySinkFlags(c *cli.Context, n *fleet.Notification) error {
+	if err := selectSink(c, n); err != nil {
+		return err
+	}
+
+	switch {
+	case n.Webhook != nil:
+		opt.Webhook.Update(c, &n.Webhook.URL)
+		opt.SigningKey.Update(c, &n.Webhook.SigningKey)
+		opt.Authorization.Update(c, &n.Webhook.Authorization)
+	case n.Slack != nil:
+		opt.Slack.Update(c, &n.Slack.URL)
+	case n.Teams != nil:
+		opt.Teams.Update(c, &n.Teams.URL)
+	case n.Mail != nil:
+		opt.SMTP.Update(c, &n.Mail.Server)
+		opt.MailFrom.Update(c, &n.Mail.From)
+		opt.MailTo.Update(c, &n.Mail.To)
+		opt.SMTPUser.Update(c, &n.Mail.User)
+		opt.SMTPPassword.Update(c, &n.Mail.Password)
+	case n.Syslog != nil:
+		opt.Syslog.Update(c, &n.Syslog.Server)
+		opt.SyslogFraming.Update(c, &n.Syslog.Framing)
+	default:
+		opt.S3.Update(c, &n.S3.Location)
+		opt.S3Endpoint.Update(c, &n.S3.Endpoint)
+		opt.S3Region.Update(c, &n.S3.Region)
+		opt.S3AccessKey.Update(c, &n.S3.AccessKey)
+		opt.S3SecretKey.Update(c, &n.S3.SecretKey)
+		opt.S3Output.Update(c, &n.S3.Output)
+		opt.S3Recordings.Update(c, &n.S3.Recordings)
+		opt.S3Inventory.Update(c, &n.S3.Inventory)
 	}
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
-		defverbs.Require("--webhook", opt.Webhook.IsSet(c), opt.SigningKey, opt.Authorization),
-		defverbs.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
-		defverbs.Require("--syslog", opt.Syslog.IsSet(c), opt.SyslogFraming),
-		defverbs.Require("--s3", opt.S3.IsSet(c),
+		defverbs.Require("--webhook", n.Webhook != nil, opt.SigningKey, opt.Authorization),
+		defverbs.Require("--mail-to", n.Mail != nil, opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
+		defverbs.Require("--syslog", n.Syslog != nil, opt.SyslogFraming),
+		defverbs.Require("--s3", n.S3 != nil,
 			opt.S3Endpoint, opt.S3Region, opt.S3AccessKey, opt.S3SecretKey, opt.S3Output, opt.S3Recordings, opt.S3Inventory),
 	})
 }
 
-// setSink gives n the sink that the flags define. checkNotificationFlags allows exactly one.
-func setSink(c *cli.Context, n *fleet.Notification) {
-	switch {
-	case opt.Webhook.IsSet(c):
-		n.Webhook = &fleet.WebhookSink{
-			URL:           opt.Webhook.Get(c),
-			SigningKey:    opt.SigningKey.Get(c),
-			Authorization: opt.Authorization.Get(c),
-		}
-	case opt.Slack.IsSet(c):
-		n.Slack = &fleet.SlackSink{URL: opt.Slack.Get(c)}
-	case opt.Teams.IsSet(c):
-		n.Teams = &fleet.TeamsSink{URL: opt.Teams.Get(c)}
-	case opt.MailTo.IsSet(c):
-		n.Mail = &fleet.MailSink{
-			Server:   opt.SMTP.Get(c),
-			From:     opt.MailFrom.Get(c),
-			To:       opt.MailTo.Get(c),
-			User:     opt.SMTPUser.Get(c),
-			Password: opt.SMTPPassword.Get(c),
-		}
-	case opt.Syslog.IsSet(c):
-		n.Syslog = &fleet.SyslogSink{Server: opt.Syslog.Get(c), Framing: opt.SyslogFraming.Get(c)}
-	default:
-		n.S3 = &fleet.S3Sink{
-			Location:   opt.S3.Get(c),
-			Endpoint:   opt.S3Endpoint.Get(c),
-			Region:     opt.S3Region.Get(c),
-			AccessKey:  opt.S3AccessKey.Get(c),
-			SecretKey:  opt.S3SecretKey.Get(c),
-			Output:     opt.S3Output.Get(c),
-			Recordings: opt.S3Recordings.Get(c),
-			Inventory:  opt.S3Inventory.Get(c),
-		}
+// notificationFiles has the content of each file that a flag names.
+type notificationFiles map[flagdef.String]string
+
+func readNotificationFiles(env *cmdenv.Env, c *cli.Context) (notificationFiles, error) {
+	if opt.Pattern.IsSet(c) && opt.PatternFile.IsSet(c) {
+		return nil, cmdenv.Usagef("--pattern cannot be used with --pattern-file")
 	}
+
+	files := notificationFiles{}
+	for _, flag := range []flagdef.String{opt.CA, opt.ClientCert, opt.PatternFile} {
+		if !flag.IsSet(c) {
+			continue
+		}
+		_, content, err := env.ReadDefinition(flag.Get(c))
+		if err != nil {
+			return nil, err
+		}
+		files[flag] = string(content)
+	}
+	return files, nil
 }
 
-func notificationOfFlags(env *cmdenv.Env, c *cli.Context) (*fleet.Notification, error) {
-	if err := checkNotificationFlags(c); err != nil {
-		return nil, err
+func applyNotificationFlags(c *cli.Context, files notificationFiles, n *fleet.Notification) error {
+	if err := applySinkFlags(c, n); err != nil {
+		return err
 	}
-
-	n := &fleet.Notification{
-		Description: opt.Description.Get(c),
-		On:          opt.On.Get(c),
-		Lead:        opt.Lead.Get(c),
-		Proxy:       opt.Proxy.Get(c),
-		ClientKey:   opt.ClientKey.Get(c),
-	}
-	setSink(c, n)
-
-	if opt.CA.IsSet(c) {
-		_, ca, err := env.ReadDefinition(opt.CA.Get(c))
-		if err != nil {
-			return nil, err
-		}
-		n.CA = string(ca)
-	}
-	if opt.ClientCert.IsSet(c) {
-		_, cert, err := env.ReadDefinition(opt.ClientCert.Get(c))
-		if err != nil {
-			return nil, err
-		}
-		n.ClientCert = string(cert)
-	}
-
-	pattern := []byte(opt.Pattern.Get(c))
-	if opt.PatternFile.IsSet(c) {
-		_, content, err := env.ReadDefinition(opt.PatternFile.Get(c))
-		if err != nil {
-			return nil, err
-		}
-		pattern = content
-	}
+	opt.Description.Update(c, &n.Description)
+	opt.On.Update(c, &n.On)
+	opt.Lead.Update(c, &n.Lead)
+	opt.Proxy.Update(c, &n.Proxy)
+	opt.ClientKey.Update(c, &n.ClientKey)
+	n.CA = cmp.Or(files[opt.CA], n.CA)
+	n.ClientCert = cmp.Or(files[opt.ClientCert], n.ClientCert)
 
 	// An empty --on is reported before an invalid pattern, but shows only after Normalize.
 	var patternErr error
-	if len(pattern) > 0 {
-		n.Pattern, patternErr = folder.ParsePattern(pattern)
+	if pattern := cmp.Or(files[opt.PatternFile], opt.Pattern.Get(c)); pattern != "" {
+		n.Pattern, patternErr = folder.ParsePattern([]byte(pattern))
 	}
 	notification.Normalize(n)
 	if opt.On.IsSet(c) && len(n.On) == 0 {
-		return nil, cmdenv.Usagef("--on is empty")
+		return cmdenv.Usagef("--on is empty")
 	}
 	if patternErr != nil {
-		return n, byNotificationFlag(window.InField("Pattern", patternErr))
+		return byNotificationFlag(window.InField("Pattern", patternErr))
 	}
-	return n, byNotificationFlag(notification.Check(n))
+	return byNotificationFlag(notification.Check(n))
 }
 
 func notifyPut(env *cmdenv.Env, c *cli.Context) error {
@@ -297,6 +314,9 @@ func notifyPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
+		if in.Content, err = in.Result(env, c, api, fleet.NotificationType, notification.Parse, nil); err != nil {
+			return err
+		}
 		if in.Content == nil {
 			// Only the owner changes, so the current content is stored again.
 			v, err := notifications.State(c.Context, api, in.Name)

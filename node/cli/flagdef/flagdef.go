@@ -67,8 +67,22 @@ func (f Bool) Define(usage string, aliases ...string) cli.Flag {
 	return &cli.BoolFlag{Name: f.Name, Usage: usage, Aliases: aliases}
 }
 
+// DefineOn returns the flag for a command in which it is on by default.
+func (f Bool) DefineOn(usage string) cli.Flag {
+	return &cli.BoolFlag{Name: f.Name, Usage: usage + " (default; turn it off with --" + f.Name + "=false)", Value: true}
+}
+
 // Get returns the value.
 func (f Bool) Get(c *cli.Context) bool { return c.Bool(f.Name) }
+
+// Update stores the value in field, if the flag is on the command line.
+func (f Bool) Update(c *cli.Context, field *bool) { update(c, f, f.Get, field) }
+
+func update[T any](c *cli.Context, f Flag, get func(*cli.Context) T, field *T) {
+	if AnySet(c, f) {
+		*field = get(c)
+	}
+}
 
 // String is a flag with one value.
 type String struct {
@@ -86,6 +100,9 @@ func (f String) Default(value string) String { return String{f.named, value} }
 
 // Get returns the value.
 func (f String) Get(c *cli.Context) string { return c.String(f.Name) }
+
+// Update stores the value in field, if the flag is on the command line.
+func (f String) Update(c *cli.Context, field *string) { update(c, f, f.Get, field) }
 
 // Duration parses a value such as 90s, 10m, 24h or 7d. It returns 0 if the flag is unset, and
 // rejects a number without a unit as ambiguous.
@@ -124,6 +141,9 @@ func (f Int) Default(value int) Int { return Int{f.named, value} }
 // Get returns the value.
 func (f Int) Get(c *cli.Context) int { return c.Int(f.Name) }
 
+// Update stores the value in field, if the flag is on the command line.
+func (f Int) Update(c *cli.Context, field *int) { update(c, f, f.Get, field) }
+
 // Float is a flag with a number.
 type Float struct {
 	named
@@ -151,6 +171,9 @@ func (f List) Define(usage string, aliases ...string) cli.Flag {
 
 // Get returns the value.
 func (f List) Get(c *cli.Context) []string { return c.StringSlice(f.Name) }
+
+// Update stores the values in field, if the flag is on the command line.
+func (f List) Update(c *cli.Context, field *[]string) { update(c, f, f.Get, field) }
 
 // Raw is a List that keeps white space and invalid UTF-8.
 type Raw struct{ named }

@@ -26,8 +26,9 @@ func ssoPutCommand(env *cmdenv.Env) *cli.Command {
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace an identity provider",
 		Description: `Lets the members of the mapped groups log in as USER@NAME, with the roles of their
 groups. This requires all permissions, and an operator's own key that does not expire.
-The flags replace the whole provider. A login is suspended while its groups no longer
-map to its roles.
+A login is suspended while its groups no longer map to its roles.
+
+` + defverbs.EditHelp + `
 
 With --issuer, people log in with a browser, and the voters connect to the provider.
 With --ldap, people send their password to a shared console ("fleet console --listen"),
@@ -42,10 +43,11 @@ Examples:
   fleet sso put ad --ldap dc1.corp.example.com --ldap dc2.corp.example.com --ca corp-ca.cer \
     --domain corp.example.com --console portal --console-url https://fleet.example.com \
     --group 'CN=Web Team,OU=Groups,DC=corp,DC=example,DC=com=web-ops,viewer'
+  fleet sso put corp --group dba=db-admin --merge
   fleet sso put --file corp.yaml` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(providerFlags(), []cli.Flag{
 			opt.File.Define("read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, defverbs.EditFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.AnyArgs, ssoPut)
 }
 
@@ -138,19 +140,18 @@ func readProvider(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.I
 	case line.Path != "" && hasProviderFlags:
 		return in, cmdenv.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
 	case line.Path != "":
-		return defverbs.ReadPutFile(env, line, parseProviderFile)
+		return defverbs.ReadPutFile(env, c, line, parseProviderFile)
 	case line.Name == "":
 		return in, cmdenv.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
 	}
 
-	in.Name = line.Name
-	in.Explain = func(err error) error { return defverbs.ByFieldFlag(flagOfProviderField, err) }
-	in.Content, err = providerOfFlags(env, c)
+	explain := func(err error) error { return defverbs.ByFieldFlag(flagOfProviderField, err) }
+	certificates, err := readCertificates(env, c)
 	if err != nil {
-		return in, in.Explain(err)
+		return in, explain(err)
 	}
-	_, err = providers.Encode(in.Content) // only to validate it
-	return in, in.Explain(err)
+	apply := func(p *fleet.IdentityProvider) error { return explain(applyProviderFlags(c, certificates, p)) }
+	return defverbs.FromFlags(c, line.Name, apply, explain)
 }
 
 func parseProviderFile(content []byte) (in defverbs.PutInput[fleet.IdentityProvider], err error) {
@@ -162,81 +163,85 @@ func parseProviderFile(content []byte) (in defverbs.PutInput[fleet.IdentityProvi
 	return in, err
 }
 
-// checkProviderFlags requires the flags of exactly one protocol.
-func checkProviderFlags(c *cli.Context) error {
-	if opt.Issuer.IsSet(c) == opt.LDAP.IsSet(c) {
-		return cmdenv.Usagef("specify either --issuer or --ldap").
-			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
+// selectProtocol gives p the protocol that the flags name, and rejects the flags of the other one.
+func selectProtocol(c *cli.Context, p *fleet.IdentityProvider) error {
+	oidc, ldap := opt.Issuer.IsSet(c), opt.LDAP.IsSet(c)
+	switch {
+	case oidc && !ldap:
+		p.OIDC, p.LDAP = cmp.Or(p.OIDC, new(fleet.OIDCProvider)), nil
+	case ldap && !oidc:
+		p.OIDC, p.LDAP = nil, cmp.Or(p.LDAP, new(fleet.LDAPProvider))
+	case oidc, p.OIDC == nil && p.LDAP == nil:
+		return cmdenv.Usagef("specify either --issuer or --ldap").WithHint("to change a stored provider, add --merge")
 	}
+
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
-		defverbs.Require("--issuer", opt.Issuer.IsSet(c),
+		defverbs.Require("--issuer", p.OIDC != nil,
 			opt.ClientID, opt.ClientSecret, opt.Scope, opt.UserClaim, opt.GroupsClaim, opt.RedirectURL, opt.Proxy),
-		defverbs.Require("--ldap", opt.LDAP.IsSet(c),
+		defverbs.Require("--ldap", p.LDAP != nil,
 			opt.Domain, opt.BaseDN, opt.BindDN, opt.BindPassword, opt.UserAttribute, opt.UserFilter, opt.GroupBaseDN,
 			opt.Console, opt.ConsoleURL, opt.ConsoleCA),
 	})
 }
 
-func providerOfFlags(env *cmdenv.Env, c *cli.Context) (p *fleet.IdentityProvider, err error) {
-	if err := checkProviderFlags(c); err != nil {
-		return nil, err
+// applyProviderFlags is defverbs.Edit.Apply. certificates is the result of readCertificates.
+func applyProviderFlags(c *cli.Context, certificates map[string]string, p *fleet.IdentityProvider) (err error) {
+	if err := selectProtocol(c, p); err != nil {
+		return err
 	}
 
-	p = &fleet.IdentityProvider{Description: opt.Description.Get(c)}
-	if opt.Issuer.IsSet(c) {
-		p.OIDC = new(fleet.OIDCProvider)
-	} else {
-		p.LDAP = new(fleet.LDAPProvider)
-	}
-
+	opt.Description.Update(c, &p.Description)
 	for _, f := range providerFields(p) {
-		if err := setProviderField(env, c, f); err != nil {
-			return nil, err
+		switch name := flagOfProviderField[f.Name]; {
+		case !c.IsSet(name):
+		case f.List != nil:
+			*f.List = c.StringSlice(name)
+		default:
+			*f.Text = cmp.Or(certificates[f.Name], c.String(name))
 		}
 	}
 
+	var given []fleet.GroupRoles
 	for _, text := range opt.Group.Get(c) {
 		g, err := sso.ParseGroup(text)
 		if err != nil {
-			return nil, window.InField("Groups", err)
+			return window.InField("Groups", err)
 		}
-		p.Groups = append(p.Groups, g)
+		given = append(given, g)
+		p.Groups = slices.DeleteFunc(p.Groups, func(stored fleet.GroupRoles) bool { return stored.Group == g.Group })
 	}
+	p.Groups = append(p.Groups, given...)
+
 	if opt.Lifetime.IsSet(c) {
-		p.LifetimeSeconds, err = sso.ParseLifetime(opt.Lifetime.Get(c))
-		if err != nil {
-			return nil, window.InField("Lifetime", err)
+		if p.LifetimeSeconds, err = sso.ParseLifetime(opt.Lifetime.Get(c)); err != nil {
+			return window.InField("Lifetime", err)
 		}
 	}
 	sso.Normalize(p)
-	return p, nil
+	_, err = providers.Encode(p) // only to validate it
+	return err
 }
 
-// setProviderField sets a field to the value of its flag, if that is given. The flags for
-// certificates name a file.
-func setProviderField(env *cmdenv.Env, c *cli.Context, f sso.Field) error {
-	name := flagOfProviderField[f.Name]
-	if !c.IsSet(name) {
-		return nil
-	}
+// readCertificates reads the files of --ca and --console-ca. The result's keys are the names of their fields.
+func readCertificates(env *cmdenv.Env, c *cli.Context) (map[string]string, error) {
+	certificates := map[string]string{}
+	for _, field := range []string{"CA", "ConsoleCA"} {
+		flag := flagOfProviderField[field]
+		if !c.IsSet(flag) {
+			continue
+		}
 
-	switch {
-	case f.List != nil:
-		*f.List = c.StringSlice(name)
-	case holdsCertificates(f):
 		// The file can be larger than what is stored, for example if it is in UTF-16.
 		const maxFileBytes = 4 * sso.MaxContent
-		file, err := env.ReadBytes(c.String(name), maxFileBytes)
+		file, err := env.ReadBytes(c.String(flag), maxFileBytes)
 		if err != nil {
-			return cmdenv.Usagef("--%s: %s", name, err)
+			return nil, cmdenv.Usagef("--%s: %s", flag, err)
 		}
-		if *f.Text, err = sso.DecodeCA(file); err != nil {
-			return window.InField(f.Name, err)
+		if certificates[field], err = sso.DecodeCA(file); err != nil {
+			return nil, window.InField(field, err)
 		}
-	default:
-		*f.Text = c.String(name)
 	}
-	return nil
+	return certificates, nil
 }
 
 func ssoPut(env *cmdenv.Env, c *cli.Context) error {
@@ -249,6 +254,10 @@ func ssoPut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
+		if in.Content, err = in.Result(env, c, api, fleet.ProviderType, sso.Decode, nil); err != nil {
+			return err
+		}
+
 		// The change can suspend logins. Record the active ones first, to compare them afterward.
 		findSuspendedLogins := providers.WatchLogins(c.Context, api)
 		done, old, err := providers.Put(c.Context, api, in.Name, in.Content)
@@ -267,22 +276,8 @@ func ssoPut(env *cmdenv.Env, c *cli.Context) error {
 	})
 }
 
-// providerNotes returns notes on the settings that "sso put" removed, and on the next setup
-// steps. old may be nil.
+// providerNotes returns notes on the next setup steps. old may be nil.
 func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string) {
-	if old != nil {
-		fields, mappings := providers.Dropped(old, p)
-		var dropped []string
-		for _, field := range fields {
-			dropped = append(dropped, "--"+flagOfProviderField[field])
-		}
-		for _, mapping := range mappings {
-			dropped = append(dropped, "--group "+cmdenv.ShellWord(mapping))
-		}
-		if len(dropped) > 0 {
-			notes = append(notes, "put replaces the whole provider; this dropped "+strings.Join(dropped, ", "))
-		}
-	}
 	if len(p.Groups) == 0 {
 		notes = append(notes, "nobody can log in until you map a group with --group GROUP=ROLE")
 	}

@@ -11,11 +11,13 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
@@ -46,6 +48,8 @@ set as in "fleet run" and may include other targets (@db). Labels narrow SET, or
 select hosts on their own. Hosts are resolved each time the target is used;
 "fleet run" shows and signs them.
 
+` + defverbs.EditHelp + `
+
 Examples:
   fleet target put web 'web[01-20]' --description "the front row"
   fleet target put prod-db --label env=prod --label role=db
@@ -54,7 +58,7 @@ Examples:
 					cmdenv.Opt.Node.Define("select the hosts in `SET`, like the argument", "w"),
 					cmdenv.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 					opt.Description.Define("`TEXT` that describes the target"),
-				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+				}, defverbs.EditFlags(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.MinArgs(1), targetPut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
@@ -127,6 +131,27 @@ func targetShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
+// savedTarget has the settings of a saved target.
+type savedTarget struct {
+	Description string
+	Nodes       []string
+	Labels      []fleet.LabelFilter
+}
+
+func readSavedTarget(ctx context.Context, api *client.Client, name fleet.TargetName) (*savedTarget, error) {
+	found, err := targets.ListSaved(ctx, api, string(name))
+	if err != nil || len(found) == 0 {
+		return nil, err
+	}
+
+	t := &savedTarget{Description: found[0].Description}
+	t.Labels, _, _ = targets.FromTargets(operator.Map(found[0].Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) }))
+	if found[0].NodeSet != "" {
+		t.Nodes = []string{found[0].NodeSet}
+	}
+	return t, nil
+}
+
 func targetPut(env *cmdenv.Env, c *cli.Context) error {
 	name, err := fleet.ParseTargetName(c.Args().First())
 	if err != nil {
@@ -150,9 +175,21 @@ func targetPut(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 	}
-	if len(sets) == 0 && len(labels) == 0 {
-		return cmdenv.Usagef("no hosts specified for target %s", name).
-			WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
+
+	edit := defverbs.Edit[savedTarget]{Apply: func(t *savedTarget) error {
+		opt.Description.Update(c, &t.Description)
+		t.Labels = defverbs.MergeLabels(t.Labels, labels)
+		if len(sets) > 0 {
+			t.Nodes = sets
+		}
+		if len(t.Nodes) == 0 && len(t.Labels) == 0 {
+			return cmdenv.Usagef("no hosts specified for target %s", name).
+				WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
+		}
+		return nil
+	}}
+	if err := edit.Check(c); err != nil {
+		return err
 	}
 
 	api, err := env.Connect(c)
@@ -160,7 +197,16 @@ func targetPut(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	m, err := targets.Save(c.Context, api, name, opt.Description.Get(c), sets, labels)
+
+	stored, err := readSavedTarget(c.Context, api, name)
+	if err := defverbs.CheckStoredRead(c, err); err != nil {
+		return err
+	}
+	t, err := edit.Of(env, c, "saved target "+string(name), stored)
+	if err != nil {
+		return err
+	}
+	m, err := targets.Save(c.Context, api, name, t.Description, t.Nodes, t.Labels)
 	if err != nil {
 		return err
 	}

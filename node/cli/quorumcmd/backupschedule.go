@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
@@ -53,6 +55,8 @@ You become the owner, unless a service account owns the schedule or you name one
 --owner. Both require ActAs. --owner without other settings changes only the owner of
 an existing schedule; pass your own name to take it over.
 
+` + defverbs.EditHelp + `
+
 Schedules use SSM syntax: cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR), with ? for either
 DAY or WEEKDAY, or rate(12 hours).
 
@@ -60,6 +64,7 @@ Examples:
   fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq... --with-keys --with-files
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
+  fleet backup schedule put nightly --keep 60 --merge
   fleet backup schedule put nightly --owner backups` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					opt.Schedule.Default("cron(0 2 * * ? *)").Define("`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"),
@@ -68,7 +73,7 @@ Examples:
 					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
 					opt.WithKeys.Define("include each voter's host key, to restore on an empty machine"),
 					withAuditFlag(), withFilesFlag(),
-				}, recipientFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+				}, recipientFlags(), defverbs.EditFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.OneArg, backupSchedulePut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
@@ -209,37 +214,46 @@ func writeLastBackups(w io.Writer, s fleet.BackupScheduleView) {
 	t.Write(w)
 }
 
-// scheduleSettings reads the flags that describe a backup schedule.
-func scheduleSettings(env *cmdenv.Env, c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
-	if _, err := schedule.Parse(opt.Schedule.Get(c), opt.Timezone.Get(c), env.Now()); err != nil {
-		return nil, err
-	}
-	if opt.Directory.Get(c) == "" {
-		return nil, cmdenv.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
-	}
-
+// readScheduleEdit reads the flags that describe a backup schedule.
+func readScheduleEdit(env *cmdenv.Env, c *cli.Context) (*defverbs.Edit[fleet.ScheduleBackupRequest], error) {
 	recipients, err := namedRecipients(c)
 	if err != nil {
 		return nil, err
 	}
-	if len(recipients) == 0 {
-		return nil, cmdenv.Usagef("a backup schedule requires a recipient").
+
+	apply := func(s *fleet.ScheduleBackupRequest) error {
+		if s.Schedule == "" { // a new schedule gets the defaults
+			s.Schedule, s.Keep = opt.Schedule.Get(c), opt.Keep.Get(c)
+		}
+		opt.Schedule.Update(c, &s.Schedule)
+		opt.Timezone.Update(c, &s.Timezone)
+		opt.Directory.Update(c, &s.Directory)
+		opt.Keep.Update(c, &s.Keep)
+		opt.WithAudit.Update(c, &s.Audit)
+		opt.WithKeys.Update(c, &s.Keys)
+		opt.WithFiles.Update(c, &s.Files)
+		if len(recipients) > 0 {
+			s.Recipients = operator.Map(recipients, func(r age.Recipient) string { return fmt.Sprint(r) })
+		}
+		return checkSchedule(env, s)
+	}
+	edit := &defverbs.Edit[fleet.ScheduleBackupRequest]{Apply: apply}
+	return edit, edit.Check(c)
+}
+
+func checkSchedule(env *cmdenv.Env, s *fleet.ScheduleBackupRequest) error {
+	if _, err := schedule.Parse(s.Schedule, s.Timezone, env.Now()); err != nil {
+		return err
+	}
+	switch {
+	case s.Directory == "":
+		return cmdenv.Usagef("--directory is required").
+			WithHint("use --directory DIR with an absolute path that exists on every voter; to change a stored schedule, add --merge")
+	case len(s.Recipients) == 0:
+		return cmdenv.Usagef("a backup schedule requires a recipient").
 			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
-
-	req := &fleet.ScheduleBackupRequest{
-		Schedule:  opt.Schedule.Get(c),
-		Timezone:  opt.Timezone.Get(c),
-		Directory: opt.Directory.Get(c),
-		Keep:      opt.Keep.Get(c),
-		Audit:     opt.WithAudit.Get(c),
-		Keys:      opt.WithKeys.Get(c),
-		Files:     opt.WithFiles.Get(c),
-	}
-	for _, r := range recipients {
-		req.Recipients = append(req.Recipients, fmt.Sprint(r))
-	}
-	return req, nil
+	return nil
 }
 
 func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
@@ -254,10 +268,11 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 
 	// --owner alone changes only the owner of an existing schedule, so settings stays nil.
 	var settings *fleet.ScheduleBackupRequest
+	var edit *defverbs.Edit[fleet.ScheduleBackupRequest]
 	hasSettings := flagdef.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
 		opt.WithAudit, opt.WithFiles, opt.WithKeys, opt.Recipient, opt.RecipientsFile)
 	if owner == "" || hasSettings {
-		if settings, err = scheduleSettings(env, c); err != nil {
+		if edit, err = readScheduleEdit(env, c); err != nil {
 			return err
 		}
 	}
@@ -267,6 +282,16 @@ func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
+
+	if edit != nil {
+		stored, err := backups.StoredSettings(c.Context, api, name)
+		if err := defverbs.CheckStoredRead(c, err); err != nil {
+			return err
+		}
+		if settings, err = edit.Of(env, c, "backup schedule "+string(name), stored); err != nil {
+			return err
+		}
+	}
 	saved, err := backups.PutSchedule(c.Context, api, name, settings, owner)
 	if err != nil {
 		return err

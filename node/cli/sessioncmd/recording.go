@@ -12,12 +12,14 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/agekeys"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/sessions"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/recording"
 )
 
 // A recording policy selects the hosts that record their sessions, and lists the public keys of the
@@ -37,6 +39,8 @@ auditors of all its policies and of its own fleet.yaml.
 Waits up to 5 seconds for hosts to confirm, and prints how many have. Requires the
 DefineRecordingPolicy permission.
 
+` + defverbs.EditHelp + `
+
 Examples:
   fleet session recording put everywhere --all --new-key auditor.key
   fleet session recording put prod --label env=prod --auditor age1... --syslog` + cmdenv.RequestExits,
@@ -46,7 +50,7 @@ Examples:
 			opt.Auditor.Define("encrypt recordings to the age public `KEY`; comma-separated or repeated, up to 8"),
 			opt.NewKey.Define("add an auditor and write their private key to `FILE`; a key that is already there is reused"),
 			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+		}, defverbs.EditFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, recordingPut)
 
 	ls := env.Leaf(&cli.Command{
@@ -93,29 +97,49 @@ Example:
 	}
 }
 
-func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
-	p := fleet.RecordingPolicy{
-		All:      cmdenv.Opt.All.Get(c),
-		Auditors: operator.SplitCommas(opt.Auditor.Get(c)),
-		Syslog:   opt.Syslog.Get(c),
-	}
-	p.Labels, p.Without, err = cmdenv.LabelFilters(c)
+// applyRecordingFlags is defverbs.Edit.Apply. The key of --new-key is added later.
+func applyRecordingFlags(c *cli.Context, p *fleet.RecordingPolicy) error {
+	labels, without, err := cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
-
-	keyFile := opt.NewKey.Get(c)
-	hasLabels := cmdenv.Opt.Label.IsSet(c)
-	if (p.All && hasLabels) || (!p.All && !hasLabels) {
-		return cmdenv.Usagef("specify either --all or --label KEY=VALUE")
+	if flagdef.AnySet(c, cmdenv.Opt.All, cmdenv.Opt.Label) {
+		p.All = cmdenv.Opt.All.Get(c)
 	}
-	if keyFile == "" && len(p.Auditors) == 0 {
+	if p.All {
+		p.Labels, p.Without = nil, nil
+	}
+	p.Labels = defverbs.MergeLabels(p.Labels, labels, without)
+	p.Without = defverbs.MergeLabels(p.Without, without, labels)
+
+	opt.Syslog.Update(c, &p.Syslog)
+	replacesAuditors := opt.NewKey.IsSet(c) && !defverbs.Opt.Merge.Get(c)
+	if opt.Auditor.IsSet(c) || replacesAuditors {
+		p.Auditors = operator.SplitCommas(opt.Auditor.Get(c))
+	}
+
+	switch hasLabels := len(p.Labels)+len(p.Without) > 0; {
+	case p.All == hasLabels:
+		return cmdenv.Usagef("specify either --all or --label KEY=VALUE")
+	case !opt.NewKey.IsSet(c) && len(p.Auditors) == 0:
 		return cmdenv.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
 	}
-	newKey := auditorKeyMaker(env, c, keyFile)
+	return nil
+}
+
+func recordingPut(env *cmdenv.Env, c *cli.Context) error {
+	edit := defverbs.Edit[fleet.RecordingPolicy]{Apply: func(p *fleet.RecordingPolicy) error { return applyRecordingFlags(c, p) }}
+	if err := edit.Check(c); err != nil {
+		return err
+	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		done, err := sessions.PutRecordingPolicy(c.Context, api, c.Args().First(), p, newKey)
+		name := c.Args().First()
+		p, err := edit.OfDefinition(env, c, api, fleet.RecordingPolicyType, name, recording.Parse)
+		if err != nil {
+			return err
+		}
+		done, err := sessions.PutRecordingPolicy(c.Context, api, name, *p, auditorKeyMaker(env, c, opt.NewKey.Get(c)))
 		if err != nil {
 			return err
 		}

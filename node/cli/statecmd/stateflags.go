@@ -1,6 +1,8 @@
 package statecmd
 
 import (
+	"cmp"
+	"maps"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -12,6 +14,7 @@ import (
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 )
 
@@ -43,7 +46,7 @@ func stateFlags() []cli.Flag {
 		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
 	}
 
-	// The alias --scan is required: taskflags.ReadTasks reads the flag by that name, as for a window.
+	// The alias --scan is required: taskflags.Read reads the flag by that name, as for a window.
 	scan := []cli.Flag{
 		opt.PatchScan.Define("scan for missing patches", "scan"),
 		patchflags.Opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
@@ -62,85 +65,98 @@ func stateFlags() []cli.Flag {
 	return cmdenv.Flags(general, cmdenv.SelectFlags(), documents, parameters, documentOptions, scan, taskflags.ScriptFlags(), execution)
 }
 
-func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
-	hasCommand := len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)
-	if err := checkStateFlags(c, hasCommand); err != nil {
-		return nil, err
-	}
-	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
-	if err != nil {
-		return nil, err
-	}
-
-	a := &fleet.Association{
-		Description:             opt.Description.Get(c),
-		Schedule:                defverbs.Opt.Schedule.Get(c),
-		ScheduleTimezone:        opt.Timezone.Get(c),
-		ScheduleOffset:          opt.Offset.Get(c),
-		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
-		SkipDuringFreeze:        opt.SkipDuringFreeze.Get(c),
-		ComplianceSeverity:      opt.Severity.Get(c),
-		Mode:                    opt.Mode.Get(c),
-	}
-
-	t := &tasks[0] // checkStateFlags allows exactly one
-	t.Targets = hosts
-	hasCanaryCount := remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil // --canary can also name hosts
-	association.SetTask(a, t, hasCanaryCount)
-	if err := readHooks(c, a); err != nil {
-		return nil, err
-	}
-
-	if opt.Check.Get(c) {
-		for name := range a.Parameters {
-			if strings.EqualFold(name, "Check") {
-				return nil, cmdenv.Usagef("--check and the parameter Check set the same value: remove one")
-			}
-		}
-		a.Parameters["Check"] = []string{"True"}
-	}
-	return a, nil
+// givenFlags is what the flags say about an association.
+type givenFlags struct {
+	c     *cli.Context
+	tasks *taskflags.Tasks
+	hooks association.Hooks
 }
 
-// readHooks sets the scripts of --before, --after and --health.
-func readHooks(c *cli.Context, a *fleet.Association) error {
-	hooks := []struct {
-		flag   flagdef.String
-		script *string
-	}{
-		{patchflags.Opt.Before, &a.Before},
-		{patchflags.Opt.After, &a.After},
-		{patchflags.Opt.Health, &a.Health},
+func readStateFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*givenFlags, error) {
+	tasks, err := taskflags.Read(env, c, line)
+	switch {
+	case err != nil:
+		return nil, err
+	case defverbs.Opt.Runbook.IsSet(c) && (tasks.Defines() > 1 || remoterun.Opt.Document.IsSet(c)):
+		return nil, cmdenv.Usagef("--runbook cannot be combined with --document, --patch-scan or a command")
+	case tasks.Defines() > 1:
+		return nil, cmdenv.Usagef("specify only one of --document, --patch-scan and a command").
+			WithHint("to apply several steps, put them in a document")
+	case opt.Check.Get(c) && tasks.HasParameter("Check"):
+		return nil, cmdenv.Usagef("--check and the parameter Check set the same value: remove one")
 	}
-	for _, hook := range hooks {
-		lines, err := patchflags.ReadHook(c, hook.flag)
+
+	f := &givenFlags{c: c, tasks: tasks}
+	for flag, script := range map[flagdef.String]*string{
+		patchflags.Opt.Before: &f.hooks.Before,
+		patchflags.Opt.After:  &f.hooks.After,
+		patchflags.Opt.Health: &f.hooks.Health,
+	} {
+		lines, err := patchflags.ReadHook(c, flag)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		*hook.script = strings.Join(lines, "\n")
+		*script = strings.Join(lines, "\n")
 	}
+	return f, nil
+}
+
+// apply is defverbs.Edit.Apply.
+func (f *givenFlags) apply(a *fleet.Association) error {
+	c := f.c
+	opt.Description.Update(c, &a.Description)
+	defverbs.Opt.Schedule.Update(c, &a.Schedule)
+	opt.Timezone.Update(c, &a.ScheduleTimezone)
+	opt.Offset.Update(c, &a.ScheduleOffset)
+	opt.OnlyAtSchedule.Update(c, &a.ApplyOnlyAtCronInterval)
+	opt.SkipDuringFreeze.Update(c, &a.SkipDuringFreeze)
+	opt.Severity.Update(c, &a.ComplianceSeverity)
+	opt.Mode.Update(c, &a.Mode)
+	a.Before = cmp.Or(f.hooks.Before, a.Before)
+	a.After = cmp.Or(f.hooks.After, a.After)
+	a.Health = cmp.Or(f.hooks.Health, a.Health)
+
+	t := association.TaskOf(a)
+	f.tasks.ApplyOnlyTask(t)
+	if opt.Check.IsSet(c) {
+		maps.DeleteFunc(t.Parameters, func(name string, _ []string) bool { return strings.EqualFold(name, "Check") })
+	}
+	if opt.Check.Get(c) {
+		t.Parameters["Check"] = []string{"True"}
+	}
+	if err := f.check(t); err != nil {
+		return err
+	}
+	if err := f.tasks.ApplyHosts(&t.Targets, !windows.RunsOnce(t)); err != nil {
+		return err
+	}
+
+	if remoterun.Opt.Canary.IsSet(c) {
+		a.Canary = nil
+	}
+	hasCanaryCount := remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil // --canary can also name hosts
+	association.SetTask(a, t, hasCanaryCount)
+	a.Pinned = t.Pinned
 	return nil
 }
 
-// checkStateFlags rejects missing flags, and flags that would have no effect.
-func checkStateFlags(c *cli.Context, command bool) error {
-	scan := opt.PatchScan.Get(c)
-	document := remoterun.Opt.Document.IsSet(c)
-	runbook := defverbs.Opt.Runbook.IsSet(c)
+// check rejects missing flags, and flags that would have no effect on the resulting task.
+func (f *givenFlags) check(t *fleet.WindowTask) error {
+	c := f.c
+	scan, document, runbook, command := t.Patch != "", t.Document != "", t.Runbook != "", t.Script != ""
 	runsOnHosts := scan || document || command
 	switch {
-	case runbook && runsOnHosts:
-		return cmdenv.Usagef("--runbook cannot be combined with --document, --patch-scan or a command")
 	case !runbook && !runsOnHosts:
-		return cmdenv.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
-	case scan && document, scan && command, document && command:
-		return cmdenv.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
+		return cmdenv.Usagef("the association has nothing to apply").
+			WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; to change a stored association, add --merge")
+	case f.tasks.HasParameterWords() && !document && !runbook:
+		return cmdenv.Usagef("KEY=VALUE requires --document")
 	}
 
 	// A runbook is a kind of document and also takes parameters, though the error names only --document.
 	anyDocument := document || runbook
 	// A runbook without --each runs once. It is the only task without hosts, so the error suggests --each.
-	hasHosts := runsOnHosts || defverbs.Opt.Each.IsSet(c)
+	hasHosts := runsOnHosts || t.TargetParameter != ""
 
 	// Require(text, met, flags...) rejects each of the flags with "--FLAG requires text", unless met is true.
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{

@@ -44,9 +44,11 @@ The command waits for this rollout, which continues if you press Ctrl-C. Putting
 association again stores no version, but repeats a rollout that did not pass.
 
 --schedule takes rate(N minutes|hours|days), cron(MINUTE HOUR DAY MONTH WEEKDAY YEAR),
-boot or once. The flags replace the whole association; --owner alone changes only the
-owner, whose permissions it runs with. Labels are evaluated continuously. Host names,
-patterns, saved targets and document versions are resolved now.
+boot or once. --owner alone changes only the owner, whose permissions it runs with.
+Labels are evaluated continuously. Host names, patterns, saved targets and document
+versions are resolved now.
+
+` + defverbs.EditHelp + `
 
 --before, --after and --health run as root, on a host that needs a change. A rollout also
 runs them on a host that has not passed them yet. With any of them, hosts with the same
@@ -70,8 +72,10 @@ Examples:
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put shop --label role=app --document shop --before drain.sh --after undrain.sh --health check.sh
   fleet state put rotate --label role=db --schedule 'rate(7 days)' --runbook rotate-keys --each InstanceId
+  fleet state put no-telnet Port=2323 --merge
   fleet state put --file no-telnet.yaml` + rolloutExits,
-		Flags: cmdenv.Flags(stateFlags(), putFlags, cmdenv.OwnerFlag(), followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		Flags: cmdenv.Flags(stateFlags(), putFlags, defverbs.EditFlags(), cmdenv.OwnerFlag(), followFlags(),
+			cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.AnyArgs, statePut)
 }
 
@@ -82,7 +86,7 @@ func readAssociation(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[flee
 		return in, err
 	}
 	if line.Path != "" {
-		return defverbs.ReadPutFile(env, line, parseAssociationFile)
+		return defverbs.ReadPutFile(env, c, line, parseAssociationFile)
 	}
 
 	in.Name = line.Name
@@ -92,9 +96,11 @@ func readAssociation(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[flee
 		return in, nil
 	}
 
-	in.Explain = taskflags.AttributeToFlag
-	in.Content, err = associationOfFlags(env, c, line)
-	return in, err
+	flags, err := readStateFlags(env, c, line)
+	if err != nil {
+		return in, err
+	}
+	return defverbs.FromFlags(c, line.Name, flags.apply, taskflags.AttributeToFlag)
 }
 
 func parseAssociationFile(content []byte) (in defverbs.PutInput[fleet.Association], _ error) {
@@ -129,7 +135,12 @@ func statePut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		a, err := resolveAssociation(env, c, api, in)
+		a, err := in.Result(env, c, api, fleet.AssociationType, association.Parse, func(a *fleet.Association) error {
+			return completeAssociation(env, c, api, in.Name, a)
+		})
+		if err == nil && a == nil { // only the owner changes
+			a, err = associations.Content(c.Context, api, in.Name)
+		}
 		if err != nil {
 			return in.Explain(err)
 		}
@@ -195,32 +206,22 @@ func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associat
 	return env.ConfirmMany(c, impact.Hosts)
 }
 
-// resolveAssociation returns the association in the form in which it is stored: with its host names
-// and document versions resolved, and a shell chosen for its command. It modifies in.Content.
-func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
-	in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
-	if in.Content == nil {
-		// Only the owner changes, so the current content is stored again.
-		return associations.Content(c.Context, api, in.Name)
-	}
-
-	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, env.Now())
+// completeAssociation resolves the host names and document versions of an association, and chooses a shell for its command.
+func completeAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, a *fleet.Association) error {
+	notes, err := associations.ResolveAs(c.Context, api, definitions.Store(c.Context, api), a, env.Now(), taskflags.Resolver(c))
 	env.Notes(notes) // printed even if there is an error
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	old, err := definitions.NewestContent(c.Context, api, fleet.AssociationType, in.Name)
+	old, err := definitions.NewestContent(c.Context, api, fleet.AssociationType, name)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if err := associations.CheckExclusions(c.Context, api, in.Content, old); err != nil {
-		return nil, err
+	if err := associations.CheckExclusions(c.Context, api, a, old); err != nil {
+		return err
 	}
-	if err := associations.ChooseShell(c.Context, api, in.Content, old); err != nil {
-		return nil, err
-	}
-	return in.Content, nil
+	return associations.ChooseShell(c.Context, api, a, old)
 }
 
 // reportPutAndFollow reports a put, and follows or repeats its rollout.

@@ -29,6 +29,8 @@ func exceptionCommand(env *cmdenv.Env) *cli.Command {
 				Description: `The rule still runs and its result stays "fail". Until the end date, that does not make the
 selected hosts non-compliant, or by default any host.
 
+` + defverbs.EditHelp + `
+
 Example:
   fleet hardening exception put sshd_disable_root_login --label role=db --until 90d --reason "backups log in as root"` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags([]cli.Flag{
@@ -37,7 +39,7 @@ Example:
 					cmdenv.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 					opt.Profile.Define("accept it only in `PROFILE`"),
 					opt.Name.Define("store it as `NAME`, so that a rule can have several exceptions (default: RULE)"),
-				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+				}, defverbs.EditFlags(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, cmdenv.OneArg, withRequiredLabels(cmdenv.Connected(exceptionPut))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the exceptions",
@@ -55,23 +57,36 @@ func readException(env *cmdenv.Env, c *cli.Context, api *client.Client) (*harden
 	if err != nil {
 		return nil, err
 	}
-	e := &hardening.Exception{Exception: scap.Exception{
-		Rule:   scap.ShortID(strings.TrimSpace(c.Args().First())),
-		Reason: strings.TrimSpace(opt.Reason.Get(c)),
-		Until:  time.Unix(until, 0).UTC().Format(time.RFC3339),
+	rule := scap.ShortID(strings.TrimSpace(c.Args().First()))
+
+	edit := defverbs.Edit[scap.Exception]{Apply: func(e *scap.Exception) (err error) {
+		e.Rule = rule
+		e.Reason = cmp.Or(strings.TrimSpace(opt.Reason.Get(c)), e.Reason)
+		if until != 0 {
+			e.Until = time.Unix(until, 0).UTC().Format(time.RFC3339)
+		}
+		if e.Until == "" || e.Reason == "" {
+			return cmdenv.Usagef("--reason and --until are required")
+		}
+
+		if opt.Profile.IsSet(c) {
+			if e.Profile, err = readProfile(c); err != nil {
+				return err
+			}
+		}
+		e.Labels, err = mergeRequiredLabels(c, e.Labels)
+		return err
 	}}
-	e.Name = cmp.Or(opt.Name.Get(c), e.Rule)
-	if until == 0 || e.Reason == "" {
-		return nil, cmdenv.Usagef("--reason and --until are required")
+	if err := edit.Check(c); err != nil {
+		return nil, err
 	}
 
-	if opt.Profile.IsSet(c) {
-		if e.Profile, err = readProfile(c); err != nil {
-			return nil, err
-		}
+	name := cmp.Or(opt.Name.Get(c), rule)
+	e, err := edit.OfDefinition(env, c, api, fleet.HardeningExceptionType, name, scap.ParseException)
+	if err != nil {
+		return nil, err
 	}
-	e.Labels, err = requiredLabels(c)
-	return e, err
+	return &hardening.Exception{Name: name, Exception: *e}, nil
 }
 
 func exceptionPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

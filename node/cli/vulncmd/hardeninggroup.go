@@ -1,6 +1,7 @@
 package vulncmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,13 +29,15 @@ func groupCommand(env *cmdenv.Env) *cli.Command {
 				Description: `The hosts of a group must pass its profile, scanned with its content and tailoring file.
 Once a profile has a group, hosts outside its groups no longer need a scan of it.
 
+` + defverbs.EditHelp + `
+
 Examples:
   fleet hardening group put web --label role=web --content ssg-debian13-ds.xml --profile cis_level1_server
   fleet hardening group put db --label role=db --content ssg-debian13-ds.xml --tailoring db.xml` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(inputFlags(), []cli.Flag{
 					cmdenv.Opt.Label.Define("include the hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 					cmdenv.Opt.All.Define("include all hosts", "a"),
-				}, cmdenv.ClientFlags()),
+				}, defverbs.EditFlags(), cmdenv.ClientFlags()),
 			}, cmdenv.OneArg, withRequiredLabels(cmdenv.Connected(groupPut)))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the groups and their hosts",
@@ -47,28 +50,63 @@ Examples:
 	}
 }
 
+func applyGroupFlags(c *cli.Context, g *scap.Group) (err error) {
+	isNew := g.Content == ""
+	all, hasLabels := cmdenv.Opt.All.Get(c), cmdenv.Opt.Label.IsSet(c)
+	if all == hasLabels && (all || isNew) {
+		return cmdenv.Usagef("specify the hosts with either --label or --all")
+	}
+	if all {
+		g.Labels = nil
+	}
+	if g.Labels, err = mergeRequiredLabels(c, g.Labels); err != nil {
+		return err
+	}
+
+	g.Content = cmp.Or(strings.TrimSpace(opt.Content.Get(c)), g.Content)
+	if opt.Tailoring.IsSet(c) {
+		g.Tailoring, g.Profile = strings.TrimSpace(opt.Tailoring.Get(c)), "" // the file may have only one profile
+	}
+	lacksProfile := g.Tailoring == "" && g.Profile == ""
+	switch {
+	case g.Content == "":
+		return errNoContent()
+	case lacksProfile || opt.Profile.IsSet(c):
+		g.Profile, err = readProfile(c)
+	}
+	return err
+}
+
+// mergeRequiredLabels returns requiredLabels, after those of stored that have other keys.
+func mergeRequiredLabels(c *cli.Context, stored []string) ([]string, error) {
+	given, err := requiredLabels(c)
+	keyOf := func(label string) string {
+		key, _, _ := strings.Cut(label, "=")
+		return key
+	}
+	replaced := func(label string) bool { return slices.Contains(operator.Map(given, keyOf), keyOf(label)) }
+	return append(slices.DeleteFunc(stored, replaced), given...), err
+}
+
 func groupPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if err := scap.CheckName(name); err != nil {
 		return cmdenv.Usagef("%v", err)
 	}
-	labels, err := requiredLabels(c)
+	edit := defverbs.Edit[scap.Group]{Apply: func(g *scap.Group) error { return applyGroupFlags(c, g) }}
+	if err := edit.Check(c); err != nil {
+		return err
+	}
+	typed, err := edit.OfDefinition(env, c, api, fleet.HardeningGroupType, name, scap.ParseGroup)
 	if err != nil {
 		return err
 	}
-	if cmdenv.Opt.All.Get(c) == (len(labels) > 0) {
-		return cmdenv.Usagef("specify the hosts with either --label or --all")
-	}
 
-	var s hardening.Scan
-	if err := readScanInputs(c, &s); err != nil {
-		return err
-	}
+	s := hardening.Scan{Content: typed.Content, Tailoring: typed.Tailoring, Profile: typed.Profile}
 	if err := prepareContent(env, c, api, &s); err != nil {
 		return err
 	}
-
-	g := &hardening.Group{Name: name, Group: scap.Group{Content: s.Content, Tailoring: s.Tailoring, Profile: s.Profile, Labels: labels}}
+	g := &hardening.Group{Name: name, Group: scap.Group{Content: s.Content, Tailoring: s.Tailoring, Profile: s.Profile, Labels: typed.Labels}}
 	changed, err := g.Put(c.Context, api)
 	if err != nil {
 		return err

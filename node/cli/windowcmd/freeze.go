@@ -14,6 +14,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -44,6 +45,8 @@ The file is read once: after it changes, run the command again. Recurring events
 expanded up to --horizon. All-day events are in --timezone, or else in the calendar's
 own time zone (X-WR-TIMEZONE), or else in UTC.
 
+` + defverbs.EditHelp + `
+
 Examples:
   fleet freeze put year-end --from 2027-12-20 --until 2028-01-03
   fleet freeze put launch --from 2027-06-01T18:00 --until 2027-06-03 --timezone Europe/Berlin --window 'prod-*'
@@ -56,7 +59,7 @@ Examples:
 			opt.Timezone.Define("time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"),
 			opt.Window.Define("freeze only the windows and associations that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
 			opt.Description.Define("describe the freeze with `TEXT`"),
-		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+		}, defverbs.EditFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, freezePut)
 
 	ls := env.Leaf(&cli.Command{
@@ -85,7 +88,7 @@ Examples:
 	}
 }
 
-// checkFreezeFlags requires the periods to come from either a calendar or --from and --until.
+// checkFreezeFlags rejects a calendar together with --from or --until.
 func checkFreezeFlags(c *cli.Context) error {
 	imported := opt.Calendar.IsSet(c)
 	switch {
@@ -94,58 +97,74 @@ func checkFreezeFlags(c *cli.Context) error {
 			WithHint("to limit recurring events, use --horizon")
 	case !imported && opt.Horizon.IsSet(c):
 		return cmdenv.Usagef("--horizon requires --calendar")
-	case !imported && !cmdenv.Opt.Until.IsSet(c):
-		return cmdenv.Usagef("specify the period with --until, or use --calendar").
-			WithHint("for example: --from 2027-12-20 --until 2028-01-03")
 	}
 	return nil
 }
 
-// freezeFromFlags returns the freeze that the flags describe, and notes about it.
-func freezeFromFlags(env *cmdenv.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+// readFreezeEdit returns the change that the flags describe, and notes about its calendar.
+func readFreezeEdit(env *cmdenv.Env, c *cli.Context) (edit defverbs.Edit[fleet.Freeze], notes []string, err error) {
 	if err := checkFreezeFlags(c); err != nil {
-		return nil, nil, err
+		return edit, nil, err
 	}
 	zone, err := schedule.Zone(strings.TrimSpace(opt.Timezone.Get(c)))
 	if err != nil {
-		return nil, nil, cmdenv.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
+		return edit, nil, cmdenv.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
 	}
 
-	f = &fleet.Freeze{Description: opt.Description.Get(c)}
+	given := &fleet.Freeze{Description: opt.Description.Get(c)}
 	for _, patterns := range opt.Window.Get(c) {
 		for pattern := range strings.SplitSeq(patterns, ",") {
-			f.Windows = append(f.Windows, strings.TrimSpace(pattern))
+			given.Windows = append(given.Windows, strings.TrimSpace(pattern))
 		}
 	}
-	slices.Sort(f.Windows)
-	f.Windows = slices.Compact(f.Windows)
-
+	slices.Sort(given.Windows)
+	given.Windows = slices.Compact(given.Windows)
 	if opt.Calendar.IsSet(c) {
-		notes, err = importCalendar(env, c, f, zone)
-	} else {
-		f.Periods, err = periodsFromFlags(env, c, zone)
-	}
-	if err != nil {
-		return nil, nil, explainFreezeError(c, err)
+		if notes, err = importCalendar(env, c, given, zone); err != nil {
+			return edit, nil, explainFreezeError(c, err)
+		}
 	}
 
-	if _, err := freezes.Check(c.Args().First(), f); err != nil {
-		return nil, nil, explainFreezeError(c, err)
+	edit.Apply = func(f *fleet.Freeze) (err error) {
+		opt.Description.Update(c, &f.Description)
+		if opt.Window.IsSet(c) {
+			f.Windows = given.Windows
+		}
+		if opt.Calendar.IsSet(c) {
+			f.Periods = given.Periods
+		} else {
+			f.Periods, err = changePeriod(c, f.Periods, env.Now().In(zone))
+		}
+		if err == nil {
+			_, err = freezes.Check(c.Args().First(), f)
+		}
+		return explainFreezeError(c, err)
 	}
-	return f, notes, nil
+	return edit, notes, edit.Check(c)
 }
 
-// periodsFromFlags returns the single period that --from and --until describe.
-func periodsFromFlags(env *cmdenv.Env, c *cli.Context, zone *time.Location) ([]fleet.FreezePeriod, error) {
-	from := env.Now().In(zone).Format(time.DateOnly)
-	if opt.From.IsSet(c) {
-		from = opt.From.Get(c)
+// changePeriod applies --from and --until to the periods of a freeze. now has the time zone of the flags.
+func changePeriod(c *cli.Context, stored []fleet.FreezePeriod, now time.Time) ([]fleet.FreezePeriod, error) {
+	const minutes = "2006-01-02T15:04"
+	from, until := now.Format(time.DateOnly), ""
+	switch {
+	case len(stored) > 0 && !flagdef.AnySet(c, opt.From, cmdenv.Opt.Until):
+		return stored, nil
+	case len(stored) == 1:
+		until = stored[0].Until.In(now.Location()).Format(minutes)
+		if stored[0].From.After(now) { // an earlier start means the same as today
+			from = stored[0].From.In(now.Location()).Format(minutes)
+		}
 	}
-	period, err := window.ParsePeriod(from, cmdenv.Opt.Until.Get(c), zone)
-	if err != nil {
-		return nil, err
+
+	opt.From.Update(c, &from)
+	cmdenv.Opt.Until.Update(c, &until)
+	if until == "" {
+		return nil, cmdenv.Usagef("specify the period with --until, or use --calendar").
+			WithHint("for example: --from 2027-12-20 --until 2028-01-03")
 	}
-	return []fleet.FreezePeriod{period}, nil
+	period, err := window.ParsePeriod(from, until, now.Location())
+	return []fleet.FreezePeriod{period}, err
 }
 
 // explainFreezeError rewords a validation error so that it names the flag to change.
@@ -178,15 +197,19 @@ func periodNotes(c *cli.Context, f *fleet.Freeze, now time.Time) []string {
 }
 
 func freezePut(env *cmdenv.Env, c *cli.Context) error {
-	f, notes, err := freezeFromFlags(env, c)
+	edit, notes, err := readFreezeEdit(env, c)
 	if err != nil {
 		return err
 	}
 
-	now := env.Now()
-	notes = append(notes, periodNotes(c, f, now)...)
-
 	return env.WithClient(c, func(api *client.Client) error {
+		f, err := edit.OfDefinition(env, c, api, fleet.FreezeType, c.Args().First(), window.ParseFreeze)
+		if err != nil {
+			return err
+		}
+
+		now := env.Now()
+		notes = append(notes, periodNotes(c, f, now)...)
 		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
 		if err != nil {
 			return err

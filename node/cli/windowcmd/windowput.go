@@ -2,6 +2,7 @@ package windowcmd
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -24,8 +25,10 @@ func windowPutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace a maintenance window",
 		Description: `Stores a window, which the voters run on schedule with its owner's permissions. You
-become the owner, unless a service account owns it or you name one with --owner. The
-flags replace the whole window; --owner alone changes only the owner.
+become the owner, unless a service account owns it or you name one with --owner.
+--owner alone changes only the owner.
+
+` + defverbs.EditHelp + `
 
 Tasks run in this order, each on all hosts before the next starts: --patch or --scan,
 --document or --runbook, and the command after -- or in --script, quoted as for "fleet
@@ -41,7 +44,7 @@ at(2027-03-01T02:00:00), as in SSM. Without it, only "fleet window run" starts t
 No host starts a task after the cutoff, and hosts that are running one finish it.
 
 Labels are evaluated at each run. Host names, patterns, saved targets and document
-versions are resolved now; to update them, put the window again.
+versions are resolved now; to update them, name them again.
 
 Examples:
   fleet window put sunday --schedule 'cron(0 2 ? * SUN *)' --timezone Europe/Berlin \
@@ -50,12 +53,13 @@ Examples:
   fleet window put once --schedule 'at(2037-03-01T02:00:00)' --duration 1h --all -- systemctl restart app
   fleet window put logs --schedule 'rate(1 day)' --duration 1h --all --document rotate-logs Days=7
   fleet window put restart --duration 1h --label role=web --runbook restart-one --each InstanceId
+  fleet window put sunday --duration 4h --merge
   fleet window put --file sunday.yaml
   fleet window put sunday --owner patcher` + cmdenv.RequestExits,
 		Flags: cmdenv.Flags(windowFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the window"),
-		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+		}, defverbs.EditFlags(), cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, cmdenv.AnyArgs, windowPut)
 }
 
@@ -109,7 +113,7 @@ func windowFlags() []cli.Flag {
 	return cmdenv.Flags(schedule, cmdenv.SelectFlags(), tasks, parameters, versions, taskflags.ScriptFlags(), execution)
 }
 
-// A windowInput is a window to store. Its Content is nil if only the owner changes.
+// A windowInput is a window to store.
 type windowInput = defverbs.PutInput[fleet.Window]
 
 // readWindow returns the window that --file or the other flags describe.
@@ -120,7 +124,7 @@ func readWindow(env *cmdenv.Env, c *cli.Context) (windowInput, error) {
 	}
 
 	if line.Path != "" {
-		return defverbs.ReadPutFile(env, line, windowOfFile)
+		return defverbs.ReadPutFile(env, c, line, windowOfFile)
 	}
 	if line.OwnerOnly {
 		// The content comes from neither flags nor a file, so errors have no source to point to.
@@ -128,11 +132,12 @@ func readWindow(env *cmdenv.Env, c *cli.Context) (windowInput, error) {
 		return windowInput{Name: line.Name, Explain: unchanged}, nil
 	}
 
-	content, err := windowOfFlags(env, c, line)
+	tasks, err := taskflags.Read(env, c, line)
 	if err != nil {
 		return windowInput{}, err
 	}
-	return windowInput{Name: line.Name, Content: content, Explain: taskflags.AttributeToFlag}, nil
+	apply := func(w *fleet.Window) error { return applyWindowFlags(c, tasks, w) }
+	return defverbs.FromFlags(c, line.Name, apply, taskflags.AttributeToFlag)
 }
 
 func windowOfFile(content []byte) (windowInput, error) {
@@ -146,51 +151,55 @@ func windowOfFile(content []byte) (windowInput, error) {
 	return windowInput{Name: f.Name, Content: &f.Window, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
 }
 
-func windowOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Window, error) {
-	hasCommand := len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)
-	if err := checkWindowFlags(c, hasCommand); err != nil {
-		return nil, err
-	}
-	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
-	if err != nil {
-		return nil, err
-	}
+func applyWindowFlags(c *cli.Context, tasks *taskflags.Tasks, w *fleet.Window) error {
+	opt.Description.Update(c, &w.Description)
+	defverbs.Opt.Schedule.Update(c, &w.Schedule)
+	opt.Timezone.Update(c, &w.ScheduleTimezone)
+	opt.Offset.Update(c, &w.ScheduleOffset)
+	opt.StartDate.Update(c, &w.StartDate)
+	opt.EndDate.Update(c, &w.EndDate)
+	opt.Duration.Update(c, &w.Duration)
+	opt.Cutoff.Update(c, &w.Cutoff)
 
-	return &fleet.Window{
-		Description:      opt.Description.Get(c),
-		Schedule:         defverbs.Opt.Schedule.Get(c),
-		ScheduleTimezone: opt.Timezone.Get(c),
-		ScheduleOffset:   opt.Offset.Get(c),
-		StartDate:        opt.StartDate.Get(c),
-		EndDate:          opt.EndDate.Get(c),
-		Duration:         opt.Duration.Get(c),
-		Cutoff:           opt.Cutoff.Get(c),
-		Tasks:            tasks,
-		Targets:          hosts,
-	}, nil
+	if err := tasks.ApplyTasks(w); err != nil {
+		return err
+	}
+	if err := checkWindowFlags(c, tasks, w); err != nil {
+		return err
+	}
+	lacksHosts := func(t fleet.WindowTask) bool { return !windows.RunsOnce(&t) && len(t.Targets) == 0 }
+	return tasks.ApplyHosts(&w.Targets, slices.ContainsFunc(w.Tasks, lacksHosts))
 }
 
-// checkWindowFlags rejects missing flags, and flags that would have no effect.
-func checkWindowFlags(c *cli.Context, command bool) error {
-	install := taskflags.Opt.Patch.Get(c)
-	scan := taskflags.Opt.Scan.Get(c)
-	document := remoterun.Opt.Document.IsSet(c)
-	runbook := defverbs.Opt.Runbook.IsSet(c)
+// checkWindowFlags rejects missing flags, and flags that would have no effect on the resulting window.
+func checkWindowFlags(c *cli.Context, tasks *taskflags.Tasks, w *fleet.Window) error {
+	var install, scan, document, runbook, each, command bool
+	for _, t := range w.Tasks {
+		install = install || t.Patch == fleet.PatchInstall
+		scan = scan || t.Patch == fleet.PatchScan
+		document = document || t.Document != ""
+		runbook = runbook || t.Runbook != ""
+		each = each || t.TargetParameter != ""
+		command = command || t.Script != ""
+	}
 	onHosts := install || scan || document || command
 
 	switch {
-	case document && runbook:
+	case remoterun.Opt.Document.IsSet(c) && defverbs.Opt.Runbook.IsSet(c):
 		return cmdenv.Usagef("--runbook cannot be used with --document").WithHint("define both tasks in a file, and put it with --file")
 	case !onHosts && !runbook:
-		return cmdenv.Usagef("the window has no task").WithHint("add --patch, --scan, --document NAME, --runbook NAME, --script FILE or -- COMMAND; put replaces the whole window")
-	case install && scan:
+		return cmdenv.Usagef("the window has no task").
+			WithHint("add --patch, --scan, --document NAME, --runbook NAME, --script FILE or -- COMMAND; to change a stored window, add --merge")
+	case taskflags.Opt.Patch.Get(c) && taskflags.Opt.Scan.Get(c):
 		return cmdenv.Usagef("--scan cannot be used with --patch, which also scans")
-	case !opt.Duration.IsSet(c):
+	case w.Duration == "":
 		return cmdenv.Usagef("--duration is required").WithHint("for example, --duration 3h")
+	case tasks.HasParameterWords() && !document && !runbook:
+		return cmdenv.Usagef("KEY=VALUE requires --document or --runbook")
 	}
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
-		defverbs.Require("--schedule", defverbs.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
+		defverbs.Require("--schedule", w.Schedule != "", opt.Offset, opt.StartDate, opt.EndDate),
 		defverbs.Require("--patch", install,
 			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before,
 			patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
@@ -198,7 +207,7 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 		defverbs.Require("--document or --runbook", document || runbook,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
 		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
-		defverbs.Require("--each with --runbook", onHosts || defverbs.Opt.Each.IsSet(c),
+		defverbs.Require("--each with --runbook", onHosts || each,
 			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude,
 			cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
 		defverbs.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
@@ -259,37 +268,42 @@ func printStoredWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, name
 	return nil
 }
 
-// storeWindow resolves the window's references and chooses its shells, both in place, and stores it.
+// storeWindow stores the window of a command line.
 func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in windowInput,
-	owner fleet.OperatorName) (none definitions.PutResult, err error) {
-	var notes []string
-	if in.Content == nil {
-		// Only the owner changes, so the current content is stored again.
-		in.Content, err = windows.Content(c.Context, api, in.Name)
-	} else {
-		notes, err = windows.Resolve(c.Context, api, in.Content)
+	owner fleet.OperatorName) (none definitions.PutResult, _ error) {
+	w, err := in.Result(env, c, api, fleet.WindowType, window.Parse, func(w *fleet.Window) error {
+		return completeWindow(env, c, api, in.Name, w)
+	})
+	if err == nil && w == nil { // only the owner changes
+		w, err = windows.Content(c.Context, api, in.Name)
 	}
-	env.Notes(notes)
 	if err != nil {
-		return none, err
-	}
-
-	old, err := definitions.NewestContent(c.Context, api, fleet.WindowType, in.Name)
-	if err != nil {
-		return none, err
-	}
-	if err := windows.CheckExclusions(c.Context, api, in.Content, old); err != nil {
-		return none, err
-	}
-	if err := windows.ApplyDefaults(c.Context, api, in.Content, old); err != nil {
 		return none, err
 	}
 
 	linter := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api))
-	env.WarningLines(linter.UnsafeTasks(in.Content))
+	env.WarningLines(linter.UnsafeTasks(w))
 
 	if opt.Paused.Get(c) || in.Paused {
-		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, env.Now())
+		return windows.PutPaused(c.Context, api, in.Name, w, owner, env.Now())
 	}
-	return windows.Put(c.Context, api, in.Name, in.Content, owner, env.Now())
+	return windows.Put(c.Context, api, in.Name, w, owner, env.Now())
+}
+
+// completeWindow resolves a window's references, and gives it its defaults.
+func completeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, w *fleet.Window) error {
+	notes, err := taskflags.Resolver(c)(c.Context, api, definitions.Store(c.Context, api), w)
+	env.Notes(notes)
+	if err != nil {
+		return err
+	}
+
+	old, err := definitions.NewestContent(c.Context, api, fleet.WindowType, name)
+	if err != nil {
+		return err
+	}
+	if err := windows.CheckExclusions(c.Context, api, w, old); err != nil {
+		return err
+	}
+	return windows.ApplyDefaults(c.Context, api, w, old)
 }

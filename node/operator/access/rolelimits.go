@@ -63,9 +63,7 @@ func AllowReading(role *fleet.AccessRole, paths []string) {
 		return
 	}
 
-	i := slices.IndexFunc(role.Rules, func(r fleet.AccessRule) bool {
-		return slices.Equal(r.Operations, []string{policy.Read}) && len(r.Paths) > 0 && !ActsOnHosts(&r)
-	})
+	i := slices.IndexFunc(role.Rules, onlyReadsPaths)
 	if i < 0 {
 		i = len(role.Rules)
 		role.Rules = append(role.Rules, fleet.AccessRule{Operations: []string{policy.Read}})

@@ -111,9 +111,7 @@ func ReadRole(name string, content []byte) (*fleet.AccessRole, error) {
 }
 
 // PutRole stores a role, unless it is unchanged. Its documents must already be pinned to digests.
-// If ifVersion is set, it must be the newest version.
-func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole,
-	ifVersion *uint32) (none definitions.PutResult, _ error) {
+func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.AccessRole) (none definitions.PutResult, _ error) {
 	content := policy.Encode(role)
 	if _, err := policy.Parse(name, content); err != nil {
 		return none, err
@@ -123,7 +121,7 @@ func PutRole(ctx context.Context, api *client.Client, name string, role *fleet.A
 	}
 
 	changes := []client.Change{definitions.NewVersion(name, content, nil)}
-	done, err := definitions.Put(ctx, api, fleet.RoleType, changes, ifVersion)
+	done, err := definitions.Put(ctx, api, fleet.RoleType, changes, nil)
 	if err != nil {
 		return none, err
 	}

@@ -19,6 +19,12 @@ import (
 // Resolve turns an association as it was written into the form that is stored, as
 // windows.ResolveWith does, and validates it. Errors name the field.
 func Resolve(ctx context.Context, api *client.Client, store commandbuild.Store, a *fleet.Association, now time.Time) (notes []string, err error) {
+	return ResolveAs(ctx, api, store, a, now, windows.ResolveWith)
+}
+
+// ResolveAs is Resolve with a choice of how hosts and documents are resolved.
+func ResolveAs(ctx context.Context, api *client.Client, store commandbuild.Store, a *fleet.Association, now time.Time,
+	resolve windows.Resolver) (notes []string, err error) {
 	association.Normalize(a)
 	if err := association.CheckInstallSchedule(a); err != nil {
 		return nil, err
@@ -32,7 +38,7 @@ func Resolve(ctx context.Context, api *client.Client, store commandbuild.Store, 
 	}
 
 	w := association.Rollout(a) // w shares its targets with a
-	if notes, err = windows.ResolveWith(ctx, api, store, w); err != nil {
+	if notes, err = resolve(ctx, api, store, w); err != nil {
 		return nil, association.WithoutTask(err)
 	}
 	a.Pinned = w.Tasks[0].Pinned

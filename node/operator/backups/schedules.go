@@ -63,6 +63,28 @@ func scheduleToReplace(ctx context.Context, api *client.Client, name fleet.Sched
 	return nil, nil
 }
 
+// StoredSettings returns the settings of a schedule, or nil if there is none.
+func StoredSettings(ctx context.Context, api *client.Client, name fleet.ScheduleName) (*fleet.ScheduleBackupRequest, error) {
+	old, err := scheduleToReplace(ctx, api, name)
+	if old == nil {
+		return nil, err
+	}
+	return settingsOf(old), nil
+}
+
+func settingsOf(s *fleet.BackupScheduleView) *fleet.ScheduleBackupRequest {
+	return &fleet.ScheduleBackupRequest{
+		Schedule:   s.Schedule,
+		Timezone:   s.Timezone,
+		Directory:  s.Directory,
+		Keep:       s.Keep,
+		Recipients: s.Recipients,
+		Audit:      s.Audit,
+		Keys:       s.Keys,
+		Files:      s.Files,
+	}
+}
+
 // PutSchedule creates or replaces a backup schedule. With nil settings it changes only the
 // owner. owner is a service account or the caller; if it is empty, a service account that
 // owns the schedule keeps it.
@@ -85,16 +107,7 @@ func PutSchedule(ctx context.Context, api *client.Client, name fleet.ScheduleNam
 		return nil, fleet.Errorf(fleet.NotFound, "backup schedule %q not found", name).
 			WithHint("to create it, add --directory and --recipient")
 	default:
-		req = fleet.ScheduleBackupRequest{
-			Schedule:   old.Schedule,
-			Timezone:   old.Timezone,
-			Directory:  old.Directory,
-			Keep:       old.Keep,
-			Recipients: old.Recipients,
-			Audit:      old.Audit,
-			Keys:       old.Keys,
-			Files:      old.Files,
-		}
+		req = *settingsOf(old)
 	}
 	req.Name = name
 

@@ -88,6 +88,9 @@ func (o Owned) plan(ctx context.Context, api *client.Client) (change client.Chan
 	}
 
 	old := newest[o.Name]
+	if err := checkExpected(ctx, o.Type, o.Name, old.Version); err != nil {
+		return change, result, err
+	}
 	attributes, err := o.Attributes(&old)
 	if err != nil {
 		return change, result, err

@@ -61,6 +61,9 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 		var changes []client.Change
 		for _, item := range items {
 			current := newest[item.Name] // version 0 for a new name
+			if err := checkExpected(ctx, typ, item.Name, current.Version); err != nil {
+				return nil, err
+			}
 
 			// The fleet rejects a change with a conflict unless Expect is the newest version. An item
 			// with an outdated ifVersion is therefore sent even if its content matches.

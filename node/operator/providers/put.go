@@ -91,36 +91,6 @@ func Put(ctx context.Context, api *client.Client, name string,
 	return done[0], old, nil
 }
 
-// Dropped returns what a provider had and its replacement lacks: the names of fields, and
-// mappings as GROUP=ROLE.
-func Dropped(old, p *fleet.IdentityProvider) (fields, mappings []string) {
-	keptFields, keptMappings := settings(p)
-	fields, mappings = settings(old)
-	fields = slices.DeleteFunc(fields, func(s string) bool { return slices.Contains(keptFields, s) })
-	mappings = slices.DeleteFunc(mappings, func(s string) bool { return slices.Contains(keptMappings, s) })
-	return fields, mappings
-}
-
-// settings lists the names of the fields that a provider sets, and its mappings as GROUP=ROLE.
-func settings(p *fleet.IdentityProvider) (fields, mappings []string) {
-	all := append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}, sso.Field{Name: "Description", Text: &p.Description})
-	for _, f := range all {
-		if f.Value() != "" {
-			fields = append(fields, f.Name)
-		}
-	}
-	if p.LifetimeSeconds != 0 {
-		fields = append(fields, "Lifetime")
-	}
-
-	for _, g := range p.Groups {
-		for _, role := range g.Roles {
-			mappings = append(mappings, g.Group+"="+role)
-		}
-	}
-	return fields, mappings
-}
-
 // WatchLogins finds the logins that a change of providers suspends, for example by taking a role
 // from a group. Call it before the change, and call the returned function afterward.
 //

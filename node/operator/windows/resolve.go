@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
@@ -27,6 +29,19 @@ func Resolve(ctx context.Context, api *client.Client, w *fleet.Window) (notes []
 // ResolveWith is Resolve with documents and parameters from store.
 func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Store, w *fleet.Window) (notes []string, err error) {
 	r := resolver{api: api}
+	return r.resolveWindow(ctx, store, w)
+}
+
+// ResolveChanges is ResolveWith for a stored window that was edited. The IDs and pins that it still has stay.
+func ResolveChanges(ctx context.Context, api *client.Client, store commandbuild.Store, w *fleet.Window) (notes []string, err error) {
+	r := resolver{api: api, keeps: true}
+	return r.resolveWindow(ctx, store, w)
+}
+
+// A Resolver is ResolveWith or ResolveChanges.
+type Resolver func(context.Context, *client.Client, commandbuild.Store, *fleet.Window) (notes []string, err error)
+
+func (r *resolver) resolveWindow(ctx context.Context, store commandbuild.Store, w *fleet.Window) (notes []string, err error) {
 	if err := r.resolveAll(ctx, w.Targets); err != nil {
 		return nil, window.InField("Targets", err)
 	}
@@ -35,7 +50,9 @@ func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Sto
 		if err := r.resolveTask(ctx, t); err != nil {
 			return nil, window.InField("task "+t.Name, err)
 		}
-		t.Pinned = nil // old pins need no validation, because Pin replaces them below
+		if !r.keeps {
+			t.Pinned = nil // old pins need no validation, because Pin replaces them below
+		}
 	}
 
 	if err := window.Check(w); err != nil {
@@ -44,13 +61,27 @@ func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Sto
 
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
-		pinErr := commandbuild.Pin(store, t)
+		pinErr := commandbuild.Pin(pinnedStore(store, t.Pinned), t)
 		patchErr := r.checkPatching(ctx, w, t)
 		if err := cmp.Or(pinErr, patchErr); err != nil {
 			return nil, window.InField("task "+t.Name, err)
 		}
 	}
 	return r.notes, nil
+}
+
+// pinnedStore returns a store in which each reference that has a pin finds that version.
+func pinnedStore(store commandbuild.Store, pins map[string]fleet.DocumentPin) commandbuild.Store {
+	if len(pins) == 0 {
+		return store
+	}
+	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+		if pin, ok := pins[reference]; ok && (typ == folder.Document || typ == fleet.RunbookType) {
+			name, _ := fleet.CutSelector(reference)
+			reference = fmt.Sprintf("%s:%d", name, pin.Version)
+		}
+		return store.Find(typ, reference)
+	})
 }
 
 // ResolveTarget is Resolve for one target, without validation.
@@ -62,6 +93,7 @@ func ResolveTarget(ctx context.Context, api *client.Client, t *fleet.WindowTarge
 
 type resolver struct {
 	api   *client.Client
+	keeps bool               // see ResolveChanges
 	hosts *targets.Directory // read when it is first needed
 	notes []string
 }
@@ -96,16 +128,20 @@ func (r *resolver) resolveAll(ctx context.Context, all []fleet.WindowTarget) err
 
 // resolve converts the node sets of a target, such as web[1-3] or @prod, to labels or IDs.
 func (r *resolver) resolve(ctx context.Context, t *fleet.WindowTarget) (err error) {
-	if err := r.useLabels(ctx, t); err != nil {
-		return window.InField("Nodes", err)
+	keepsNodes := r.keeps && len(t.InstanceIds) > 0
+	keepsExcluded := r.keeps && len(t.ExcludeIds) > 0
+	if !keepsNodes {
+		if err := r.useLabels(ctx, t); err != nil {
+			return window.InField("Nodes", err)
+		}
 	}
-	if len(t.Nodes) > 0 {
+	if len(t.Nodes) > 0 && !keepsNodes {
 		t.InstanceIds, err = r.expand(ctx, t.Nodes, (*targets.Directory).Expand)
 		if err != nil {
 			return window.InField("Nodes", err)
 		}
 	}
-	if len(t.Exclude) > 0 {
+	if len(t.Exclude) > 0 && !keepsExcluded {
 		t.ExcludeIds, err = r.expand(ctx, t.Exclude, (*targets.Directory).ExpandExcluded)
 		if err != nil {
 			return window.InField("Exclude", err)
@@ -144,7 +180,11 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 	labels, _, ok := targets.FromTargets(conditions)
 	hasOnlyLabels := ok && saved.NodeSet == "" && len(labels) > 0
 	if hasOnlyLabels {
-		t.Labels = slices.Concat(t.Labels, labels)
+		for _, label := range labels {
+			if !slices.ContainsFunc(t.Labels, func(have fleet.LabelFilter) bool { return reflect.DeepEqual(have, label) }) {
+				t.Labels = append(t.Labels, label)
+			}
+		}
 		t.Nodes, t.InstanceIds = nil, nil
 		r.notef("the labels of @%s are copied; later changes to the saved target do not apply", name)
 	}

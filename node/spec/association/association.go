@@ -87,22 +87,10 @@ func Rollout(a *fleet.Association) *fleet.Window {
 		defaultLimit = fleet.Unlimited
 	}
 
-	task := fleet.WindowTask{
-		Name:            TaskName,
-		Script:          a.Script,
-		Document:        a.Document,
-		Patch:           a.Patch,
-		Runbook:         a.Runbook,
-		TargetParameter: a.TargetParameter,
-		Parameters:      a.Parameters,
-		Pinned:          a.Pinned,
-		FollowDocuments: a.FollowDocuments,
-		Baseline:        a.Baseline,
-		RunAs:           a.RunAs,
-		CanaryHosts:     a.CanaryHosts,
-		MaxConcurrency:  cmp.Or(a.MaxConcurrency, defaultLimit),
-		MaxErrors:       cmp.Or(a.MaxErrors, defaultLimit),
-	}
+	task := *TaskOf(a)
+	task.Targets = nil // the window has them
+	task.MaxConcurrency = cmp.Or(a.MaxConcurrency, defaultLimit)
+	task.MaxErrors = cmp.Or(a.MaxErrors, defaultLimit)
 	if Installs(a) || HooksOf(a).Any() {
 		task.MaxErrors = cmp.Or(a.MaxErrors, "0") // as in a window's patch task
 	}

@@ -28,6 +28,27 @@ func Normalize(a *fleet.Association) {
 // Encode returns the stored form of an association.
 func Encode(a *fleet.Association) ([]byte, error) { return json.Marshal(a) }
 
+// TaskOf returns the fields that an association shares with a task, without any defaults.
+func TaskOf(a *fleet.Association) *fleet.WindowTask {
+	return &fleet.WindowTask{
+		Name:            TaskName,
+		Script:          a.Script,
+		Document:        a.Document,
+		Patch:           a.Patch,
+		Runbook:         a.Runbook,
+		TargetParameter: a.TargetParameter,
+		Parameters:      a.Parameters,
+		Pinned:          a.Pinned,
+		FollowDocuments: a.FollowDocuments,
+		Baseline:        a.Baseline,
+		RunAs:           a.RunAs,
+		Targets:         a.Targets,
+		CanaryHosts:     a.CanaryHosts,
+		MaxConcurrency:  a.MaxConcurrency,
+		MaxErrors:       a.MaxErrors,
+	}
+}
+
 // SetTask sets the fields that an association shares with a task. The number of canaries
 // keeps its default unless canary is set.
 func SetTask(a *fleet.Association, t *fleet.WindowTask, canary bool) {

@@ -394,7 +394,7 @@ func (y *year) grant(args []string) error {
 		role.Rules[0].Labels = map[string]string{"zone": args[1]}
 	}
 	return y.change(admin, "role/"+args[0], args[1], func(ctx context.Context, c *client.Client) error {
-		_, err := access.PutRole(ctx, c, args[0], role, nil)
+		_, err := access.PutRole(ctx, c, args[0], role)
 		return err
 	})
 }
