@@ -26,7 +26,7 @@ import (
 //
 // A changed association (a configuration that hosts keep applying) takes effect only after a
 // rollout, and until then hosts may need the documents and parameters of its old version. Their
-// removal is therefore deferred: until the rollouts pass with --wait, or else to a later apply.
+// removal is therefore deferred: until the rollouts pass, or with --wait=false to a later apply.
 
 // ApplyCommand returns "fleet apply".
 func ApplyCommand(env *cmdenv.Env) *cli.Command {
@@ -37,8 +37,9 @@ runbooks, associations, notifications, recording policies and identity providers
 (see docs/configure/configuration-as-code.md). Only changed definitions get a new version.
 "fleet diff DIR" previews the changes.
 
-All changes are stored at once, or none is. If they are too large for that, they are stored
-in steps with a warning; --strict stores nothing instead.
+All changes are stored at once, or none is. Nothing is stored if the folder has a likely
+mistake, if your permissions do not cover a file, or if the changes are too large to be
+stored at once.
 
 A role that names a document without SHA256 is pinned to its current version each time.
 So are the documents of a window, and its host names are resolved again. If you change
@@ -49,10 +50,9 @@ A runbook is pinned again too, and keeps its service account and host.
 A file with "kind: labels" sets labels on the hosts that it names. --prune removes
 their other labels.
 
-With --wait, the command follows the rollouts of associations, and retries a version that
-failed. With --strict and --no-skip too, exit code 0 means that each one passed its last
-run on every online host. An unchanged association does not run again: to check the
-hosts now, use "fleet diff DIR --hosts".
+The command follows the rollouts of associations, and retries a version that failed. Exit
+code 0 means that each one passed its last run on every host. An unchanged association
+does not run again: to check the hosts now, use "fleet diff DIR --hosts".
 
 Pruning deletes definitions with all their versions. Limit it with --prune-path,
 and add --confirm to review the list first. Secrets are never pruned, nor is anything
@@ -60,31 +60,28 @@ outside your roles. Documents and parameters stay until the folder's association
 been rolled out without them. To prune the last grant, keep its file with "grants: {}".
 
 Examples:
-  fleet apply infra/ --strict --wait
+  fleet apply infra/
   fleet apply infra/ --prune-path /app --confirm
 
-Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
-or (with --wait) an association is paused or another change replaced this one,
-2 hosts failed or were offline (with --wait), 3 no quorum, 4 permission denied,
+Exit codes: 0 success, 1 request failed, you declined, the folder has a mistake,
+an association is paused or another change replaced this one,
+2 hosts failed or were offline, 3 no quorum, 4 permission denied,
 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: cmdenv.Flags(
 			pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"),
-			confirmFlag(), strictFlag(), noSkipFlag(),
-			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
-			[]cli.Flag{cmdenv.Opt.Online.Define("with --wait, list offline hosts instead of counting them as failed")},
+			confirmFlag(), []cli.Flag{opt.Strict.DefineOn(defverbs.StrictUsage)}, noSkipFlag(),
+			[]cli.Flag{opt.Wait.DefineOn("wait for the rollouts of associations, and show how they change files")},
+			[]cli.Flag{cmdenv.Opt.Online.Define("list offline hosts instead of counting them as failed")},
 			cmdenv.QuietFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, cmdenv.OneArg, applyFolder)
 }
 
 func applyFolder(env *cmdenv.Env, c *cli.Context) error {
 	if cmdenv.Opt.Online.Get(c) && !opt.Wait.Get(c) {
-		return cmdenv.Usagef("--online requires --wait")
+		return cmdenv.Usagef("--online cannot be used with --wait=false")
 	}
 	if !opt.Wait.Get(c) {
 		return withPlan(env, c, forApply, apply)
-	}
-	if cmdenv.Opt.Output.Get(c) != cmdenv.FormTable {
-		return cmdenv.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
 	}
 	return withPlan(env, c, forApply, applyAndWait)
 }
@@ -93,6 +90,16 @@ func applyFolder(env *cmdenv.Env, c *cli.Context) error {
 func applyAndWait(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
 	if err := apply(env, c, api, plan); err != nil {
 		return err
+	}
+
+	if cmdenv.Opt.Output.Get(c) != cmdenv.FormTable {
+		// The changes are on stdout in that form, so the rest goes to stderr as text.
+		stdout := env.Out
+		env.Out = env.Err
+		defer func() { env.Out = stdout }()
+		if err := c.Set(cmdenv.Opt.Output.Name, cmdenv.FormTable); err != nil {
+			return err
+		}
 	}
 
 	applied := staterollout.Applied{Env: env, Command: c, API: api, Plan: plan, Strict: opt.Strict.Get(c)}
@@ -168,9 +175,6 @@ func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Pl
 	})
 	defverbs.NoteStaleRoles(env, c, api, changedDocuments, plan.RoleFiles)
 	if !opt.Wait.Get(c) {
-		if slices.ContainsFunc(plan.Changes, startedRollout) {
-			env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
-		}
 		noteDeferred(env, plan)
 	}
 	env.WarningLines(suspendedLogins)
@@ -229,12 +233,6 @@ func storeChanges(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *fol
 		return nil, err
 	}
 	return suspendedSince(), nil
-}
-
-// startedRollout reports whether applying f created a version of an association without pausing it.
-func startedRollout(f folders.Change) bool {
-	storedVersion := f.To > 0
-	return f.Type == fleet.AssociationType && storedVersion && !f.Pause
 }
 
 // storesWork reports whether f adds or changes an association, a window or a runbook.

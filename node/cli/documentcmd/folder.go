@@ -226,7 +226,7 @@ func pruneFlags(usage string) []cli.Flag {
 func strictFlag() []cli.Flag { return []cli.Flag{opt.Strict.Define(defverbs.StrictUsage)} }
 
 func noSkipFlag() []cli.Flag {
-	return []cli.Flag{opt.NoSkip.Define("fail instead of skipping files that your permissions do not cover")}
+	return []cli.Flag{opt.NoSkip.DefineOn("fail instead of skipping files that your permissions do not cover")}
 }
 
 func confirmFlag() []cli.Flag {

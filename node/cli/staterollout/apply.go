@@ -185,8 +185,9 @@ func (a *Applied) checkInEffect(name string) error {
 
 // checkHosts names the online hosts on which the active version is not known to be in effect.
 func (a *Applied) checkHosts(v *fleet.AssociationView) error {
-	if err := a.noteOfflineHosts(v); err != nil {
-		return err
+	offlineExit := a.checkOfflineHosts(v)
+	if isFatal(offlineExit) {
+		return offlineExit
 	}
 
 	// Both functions return the hosts that failed or have no result. With Strict, a missing result
@@ -200,7 +201,7 @@ func (a *Applied) checkHosts(v *fleet.AssociationView) error {
 		return err
 	}
 	if len(behind) == 0 {
-		return nil
+		return offlineExit
 	}
 
 	remedy := fmt.Sprintf("see why with: fleet state show %s; try again with: fleet state run %[1]s", v.Name)

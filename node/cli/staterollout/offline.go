@@ -42,14 +42,18 @@ func noteOldHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *
 	}
 }
 
-// noteOfflineHosts names the offline hosts that lack the active version, even if it needed no rollout.
-func (a *Applied) noteOfflineHosts(v *fleet.AssociationView) error {
+// checkOfflineHosts names the offline hosts that lack the active version, even if it needed no rollout.
+func (a *Applied) checkOfflineHosts(v *fleet.AssociationView) error {
 	names, err := associations.OfflineAndBehind(a.Command.Context, a.API, v)
 	if err != nil || len(names) == 0 {
 		return err
 	}
 
 	hosts := display.Truncate(nodeset.Fold(names), display.MaxHostList)
+	if a.Strict && !cmdenv.Opt.Online.Get(a.Command) {
+		a.warn(v.Name, "offline hosts lack its active version: "+hosts, "they apply it when they return; to accept that, add --online")
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	}
 	a.Env.Notes([]string{fmt.Sprintf("association %s: offline hosts lack its active version: %s", v.Name, hosts)})
 	return nil
 }

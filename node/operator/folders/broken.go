@@ -16,7 +16,7 @@ import (
 func (p *Plan) BrokenWork(ctx context.Context, api *client.Client) (mistakes []fleet.Warning, _ error) {
 	preview, err := p.preview(ctx, api)
 	if errors.Is(err, errPreviewTooLarge) {
-		p.warnf("after applying, check with: fleet status", "--strict cannot check whether all work can run: %v", err)
+		p.warnf("after applying, check with: fleet status", "cannot check whether all work can run: %v", err)
 		return nil, nil
 	}
 	if err != nil {

@@ -36,7 +36,8 @@ func (p *Plan) CheckNoneDenied() error {
 		return nil
 	}
 	return fleet.Errorf(fleet.Denied, "your permissions do not cover %s; nothing was changed", sampleOfFiles(p.denied)).
-		WithHint("check them with fleet whoami, or move those files to a folder that an administrator applies")
+		WithHint("check them with fleet whoami, or move those files to a folder that an administrator applies; " +
+			"to skip them, add --no-skip=false")
 }
 
 func sampleOfFiles(items []*folder.Item) string {

@@ -141,24 +141,26 @@ func (p *Plan) PausedInFile(association string) bool {
 func (p *Plan) Warnings() []fleet.Warning {
 	warnings := append(definitions.Warnings(p.Pinned), p.warnings...)
 	for _, typ := range slices.Sorted(maps.Keys(p.spared)) {
-		names := p.spared[typ]
-		noun := definitions.TypeName(typ)
-		remain := definitions.Plural(typ) + " remain in the fleet"
-		if definition.Of(typ).GrantsAccess {
-			remain += " and still grant access"
-		}
-
-		listed := folder.Sample(names)
-		if typ == fleet.GrantType { // each one may expose a secret
-			listed = strings.Join(names, ", ")
-		}
-
-		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, noun, listed),
-			Remedy:  removalAdvice(typ, names),
-		})
+		warnings = append(warnings, sparedWarning(typ, p.spared[typ]))
 	}
 	return warnings
+}
+
+// sparedWarning names the definitions that pruning leaves, because the folder has none of their type.
+func sparedWarning(typ string, names []string) fleet.Warning {
+	remain := definitions.Plural(typ) + " remain in the fleet"
+	if definition.Of(typ).GrantsAccess {
+		remain += " and still grant access"
+	}
+
+	listed := folder.Sample(names)
+	if typ == fleet.GrantType { // each one may expose a secret
+		listed = strings.Join(names, ", ")
+	}
+	return fleet.Warning{
+		Message: fmt.Sprintf("%s, because a folder without any %s does not prune them: %s", remain, definitions.TypeName(typ), listed),
+		Remedy:  removalAdvice(typ, names),
+	}
 }
 
 // removalAdvice explains how to remove definitions by hand.

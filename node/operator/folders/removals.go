@@ -86,6 +86,13 @@ func (p *Plan) recordSpared(t definition.Type, removable []fleet.DefinitionView,
 			p.spared[t.Name] = append(p.spared[t.Name], v.Name)
 		}
 	}
+
+	// Whoever deletes the file of the grants below a pruned path means to revoke them. But they may also never
+	// have had a file, so neither outcome is safe.
+	if names := p.spared[t.Name]; t.Name == fleet.GrantType && len(names) > 0 && !prune.coversAll() {
+		p.Mistakes = append(p.Mistakes, sparedWarning(t.Name, names))
+		delete(p.spared, t.Name)
+	}
 }
 
 // requireUnchangedCount makes the voters reject the plan if the number of definitions of a type
