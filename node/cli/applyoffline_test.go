@@ -23,7 +23,7 @@ func TestApplyWithAnOfflineHost(t *testing.T) {
 		file := "kind: association\nAll: true\nCanary: 0\nMaxErrors: 100%\nScript: " + script
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, "shop.yaml"), []byte(file), 0o600))
 
-		code, stdout, stderr := w.runOutput(t, append([]string{"apply", dir, "--strict", "--wait"}, flags...)...)
+		code, stdout, stderr := w.runOutput(t, append([]string{"apply", dir}, flags...)...)
 		if code != wantCode {
 			t.Fatalf("%s with %q: exit code %d, want %d\n%s%s", script, flags, code, wantCode, stdout, stderr)
 		}
@@ -38,9 +38,8 @@ func TestApplyWithAnOfflineHost(t *testing.T) {
 		t.Errorf("got %q, want no note about a host that has the version", stderr)
 	}
 
-	// Without the flag, the exit codes are those of earlier releases.
 	release("echo 2", cmdenv.ExitSome)
-	if stderr := release("echo 2", cmdenv.ExitDone); !strings.Contains(stderr, namesHost) {
+	if stderr := release("echo 2", cmdenv.ExitSome); !strings.Contains(stderr, namesHost) {
 		t.Errorf("the retry printed %q, want %q", stderr, namesHost)
 	}
 

@@ -57,8 +57,8 @@ func TestNotify(t *testing.T) {
 		}
 	}
 
-	w.check(t, 0, ``, `did you mean "host-names"`, "notify", "put", "hook", "--pattern", `{"detail":{"hostname":["a"]}}`, "--webhook", server.URL)
-	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL)
+	w.check(t, 0, ``, `did you mean "host-names"`, "notify", "put", "hook", "--replace", "--pattern", `{"detail":{"hostname":["a"]}}`, "--webhook", server.URL)
+	w.succeeds(t, "notify", "put", "hook", "--replace", "--webhook", server.URL)
 	w.check(t, 0, `^node01 sent test event \S+ to hook\n$`, `^$`, "notify", "test", "hook")
 	expect("notification", "hook")
 	w.succeeds(t, "notify", "put", "teams", "--teams", server.URL)
@@ -90,14 +90,14 @@ func TestNotify(t *testing.T) {
 	expect("command-id", w.newest(t))
 	until(`(?s)status +ok.*recovered .*503`, "notify", "show", "hook")
 
-	w.succeeds(t, "notify", "put", "hook", "--on", "failure", "--webhook", server.URL)
+	w.succeeds(t, "notify", "put", "hook", "--replace", "--on", "failure", "--webhook", server.URL)
 	w.check(t, 2, ``, ``, "run", "node01", "--", "false")
 	expect("command-id", w.newest(t))
 
 	w.stdin.WriteString("value")
 	w.succeeds(t, "param", "put", "/key", "--secret")
-	w.succeeds(t, "notify", "put", "hook", "--webhook", server.URL, "--signing-key", "/key")
-	w.check(t, 0, ``, `this change stops notification hook`, "param", "rm", "/key")
+	w.succeeds(t, "notify", "put", "hook", "--replace", "--webhook", server.URL, "--signing-key", "/key")
+	w.check(t, 0, ``, `this change stops notification hook`, "param", "rm", "/key", "--force")
 	w.check(t, 0, `hook +blocked `, `notification hook: .*/key`, "notify", "ls")
 
 	w.succeeds(t, "notify", "rm", "hook")
@@ -124,7 +124,7 @@ func TestNotifyTestsEveryVoter(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	w.succeeds(t, "notify", "put", "hook", "--pattern", `{"detail": {"failure": ["true"]}}`, "--webhook", server.URL)
+	w.succeeds(t, "notify", "put", "hook", "--replace", "--pattern", `{"detail": {"failure": ["true"]}}`, "--webhook", server.URL)
 
 	accept.Store(1)
 	w.check(t, 1, `^$`, `(?s)node0\d, node0\d: could not send to hook: .*403.*only node0\d sent the event`, "notify", "test", "hook")
@@ -185,7 +185,8 @@ func TestNotificationsInFolders(t *testing.T) {
 	w.succeeds(t, "operator", "add", "team", "--service", "--role", "hosts")
 	w.check(t, 0, ``, `\nnote: the preset audit sends nothing: the owner team needs Read without limits\nnote: the preset parameter .*\nnote: http`,
 		"notify", "put", "oncall", "--on", "audit,host,command,parameter", "--webhook", unreachableURL, "--proxy", unusedProxy, "--owner", "team")
-	w.check(t, 0, `version`, `^WARNING  this change removes or replaces .*: the preset host.*\nnote: http`, "notify", "put", "oncall", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
+	w.check(t, 0, `version`, `WARNING  this change removes or replaces .*: the preset host.*\nnote: http`,
+		"notify", "put", "oncall", "--replace", "--on", "audit", "--webhook", server.URL, "--owner", "robot")
 
 	backup := filepath.Join(root, "backup")
 	recipient, _ := w.succeeds(t, "backup", "keygen", backup+".key")

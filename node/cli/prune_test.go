@@ -75,8 +75,9 @@ func TestPrune(t *testing.T) {
 	}
 	for _, verb := range []string{"diff", "apply"} {
 		wants(cmdenv.ExitDone, "grants remain in the fleet and still grant access", verb, prod, "--prune")
-		wants(cmdenv.ExitDone, "fleet param grant rm /app\n", verb, prod, "--prune-path", "/app")
 	}
+	wants(cmdenv.ExitDone, "fleet param grant rm /app\n", "diff", prod, "--prune-path", "/app")
+	wants(cmdenv.ExitFailed, "fleet param grant rm /app\n", "apply", prod, "--prune-path", "/app")
 
 	w.succeeds(t, "param", "rm", "/app/a", "/ntp")
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil }

@@ -93,6 +93,32 @@ var upgradeSteps = map[string][]string{
 	"session-recording-labels": {"srlquiet!=yes", "srlquiet?!=yes"},
 }
 
+// oldDefaults are the flags with which CHANGELOG.md says that commands behave as in upgrade.Last. Empty the
+// list when you pin a new release.
+var oldDefaults = map[string]string{
+	"apply": "--strict=false --wait=false --no-skip=false",
+	"diff":  "--no-skip=false",
+
+	"(param|document|package|baseline) rm": "--force",
+
+	"(role|window|state|notify|sso|target|freeze) put":                   "--replace",
+	"(backup schedule|session recording|param grant|hardening \\w+) put": "--replace",
+}
+
+// withOldDefaults adds oldDefaults to the commands of a script, except to those that expect a usage error.
+func withOldDefaults(commands string) string {
+	lines := strings.Split(commands, "\n")
+	for command, flags := range oldDefaults {
+		pattern := regexp.MustCompile(`\bfleet ` + command + ` `)
+		for i, line := range lines {
+			if !strings.HasPrefix(line, "exits 64 ") {
+				lines[i] = pattern.ReplaceAllString(line, "${0}"+flags+" ")
+			}
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
 // retiredScripts are the scripts of upgrade.Last whose whole subject is a default that has changed, with
 // the reason. Empty the list when you pin a new release.
 var retiredScripts = map[string]string{
@@ -155,6 +181,7 @@ func TestReleasedScripts(t *testing.T) {
 		archive.Comment = []byte(strings.ReplaceAll(commands, "$DOCS", filepath.ToSlash(docs)))
 
 		if *ownProcesses || !currentScriptCovers(t, scriptName(file), archive) {
+			archive.Comment = []byte(withOldDefaults(string(archive.Comment)))
 			writeScript(t, file, archive)
 			selected = append(selected, file)
 		}

@@ -222,7 +222,7 @@ def test_associations_follow_documents_unless_pinned(admin, ssm, tmp_path):
     nested = {"Name": "AWS-RunDocument", "Parameters": {"sourceType": ["SSMDocument"], "sourceInfo": [json.dumps({"name": document})]}}
     assert update(**nested) == ("$DEFAULT", "AWS-RunDocument", True)
     ssm.delete_association(AssociationId=id)
-    admin.run(f"fleet document rm {document}")
+    admin.run(f"fleet document rm --force {document}")
 
 
 def test_associations_are_shared_with_the_cli(admin, ssm, ids, tmp_path):
@@ -255,7 +255,7 @@ def test_associations_are_shared_with_the_cli(admin, ssm, ids, tmp_path):
         return {a["AssociationId"]: a["AssociationVersion"] for a in ssm.list_associations()["Associations"]}
 
     before = versions()
-    admin.run(f"cd {tmp_path}; fleet export all; mkdir some; mv all/associations some; test -f some/associations/gather-software-inventory.yaml; fleet apply some")
+    admin.run(f"cd {tmp_path}; fleet export all; mkdir some; mv all/associations some; test -f some/associations/gather-software-inventory.yaml; fleet apply --strict=false --wait=false some")
     assert versions() == before
     admin.run(f"fleet target rm {group}")
 

@@ -42,7 +42,7 @@ def test_description_and_formats(admin, ssm, name, tmp_path):
     tags = [{"Key": "team", "Value": "shop"}]
     created = ssm.create_document(
         Name=name, Content=YAML, DocumentFormat="YAML", VersionName="one", DisplayName="Say it", TargetType="/", Tags=tags)["DocumentDescription"]
-    admin.run(f"fleet export {tmp_path}; fleet diff {tmp_path}; fleet apply {tmp_path}")
+    admin.run(f"fleet export {tmp_path}; fleet diff {tmp_path}; fleet apply --strict=false --wait=false {tmp_path}")
     described = ssm.describe_document(Name=f"arn:aws:ssm:eu-north-1:000000000000:document/{name}")["Document"]
     assert {**created, "CreatedDate": described["CreatedDate"]} == described
     del described["CreatedDate"], described["Author"]

@@ -90,7 +90,7 @@ def check_patching(admin, ssm, group):
         [carried] = admin.json(f"fleet command show {command['CommandId']}")["Command"]["Parameters"]["Baselines"]
         assert carried.startswith(group + ":1\n")
     finally:
-        admin.run(f"fleet baseline rm {group}")
+        admin.run(f"fleet baseline rm --force {group}")
 
 
 def test_join_and_deregister(admin, ssm, ids, tmp_path):

@@ -200,7 +200,7 @@ def test_export_and_apply_change_nothing(admin, ssm, root, tmp_path):
     put(ssm, root + "/text", " two\nlines \n", Description="Köln", AllowedPattern="two", Tier="Advanced", Tags=[{"Key": "k", "Value": "v"}])
     put(ssm, root + "/list", "a, b,,c", "StringList")
     before = ssm.get_parameters_by_path(Path=root)["Parameters"]
-    admin.run(f"fleet export {tmp_path}; fleet diff {tmp_path}; fleet apply {tmp_path}")
+    admin.run(f"fleet export {tmp_path}; fleet diff {tmp_path}; fleet apply --strict=false --wait=false {tmp_path}")
     assert ssm.get_parameters_by_path(Path=root)["Parameters"] == before
     assert describe(ssm, root + "/text")["Tier"] == "Advanced"
 

@@ -38,7 +38,7 @@ def create(admin, ssm):
     before = set(admin.run("fleet baseline ls -o name").split())
     yield lambda **fields: ssm.create_patch_baseline(**{"Name": unique("baseline"), "OperatingSystem": "DEBIAN", **fields})["BaselineId"]
     if new := set(admin.run("fleet baseline ls -o name").split()) - before:
-        admin.run("fleet baseline rm " + " ".join(new))
+        admin.run("fleet baseline rm --force " + " ".join(new))
 
 
 def test_life_of_a_baseline(admin, ssm, create, tmp_path):
@@ -63,7 +63,7 @@ def test_life_of_a_baseline(admin, ssm, create, tmp_path):
     assert content(ssm.update_patch_baseline(BaselineId=id, RejectedPatches=[])) == {**fields, "Name": name + "-new", "RejectedPatches": []}
     stored = admin.json(f"fleet baseline show {name}")
     assert stored["Version"] == 3  # a new name makes no scan stale
-    admin.run(f"fleet export {tmp_path}/all; mkdir {tmp_path}/one; find {tmp_path}/all -name '{name}.*' -exec cp {{}} {tmp_path}/one \\; ; fleet apply {tmp_path}/one")
+    admin.run(f"fleet export {tmp_path}/all; mkdir {tmp_path}/one; find {tmp_path}/all -name '{name}.*' -exec cp {{}} {tmp_path}/one \\; ; fleet apply --strict=false --wait=false {tmp_path}/one")
     assert [f.read_text() for f in (tmp_path / "one").iterdir()] == [stored["Content"]]
     assert admin.json(f"fleet baseline show {name}") == stored
 

@@ -271,10 +271,10 @@ def test_tasks(admin, ids, windows, logged):
     w.update(AllowUnassociatedTargets=True)
     w.update_task(scan, Targets=by(InstanceIds=ids["node02"]))
     before, folder = (w.native()["Version"], w.task(scan)), unique("export")
-    admin.run(f"fleet export {folder}; mkdir {folder}-only; cp $(find {folder} -name '{w.name}.*') {folder}-only; fleet diff {folder}-only; fleet apply {folder}-only")
+    admin.run(f"fleet export {folder}; mkdir {folder}-only; cp $(find {folder} -name '{w.name}.*') {folder}-only; fleet diff {folder}-only; fleet apply --strict=false --wait=false {folder}-only")
     assert (w.native()["Version"], w.task(scan)) == before
     ssm.delete_maintenance_window(WindowId=w.id)
-    admin.run(f"fleet document rm {document}")
+    admin.run(f"fleet document rm --force {document}")
 
 
 def test_edits_keep_what_ssm_cannot_express(admin, ssm, windows):

@@ -84,7 +84,7 @@ func (s stateLab) bootstrap() {
 // badChange fails on the canary, and reaches no other host.
 func (s stateLab) badChange() {
 	const script = "touch /root/bad; echo broken >/etc/lab-web.conf; exit 1"
-	s.show("state", "put", "20-config", "--label", "role=web", "--", script).Want(2)
+	s.show("state", "put", "20-config", "--label", "role=web", "--replace", "--", script).Want(2)
 	for i, h := range s.hosts[3:] {
 		if ran := h.HasFile("/root/bad"); ran != (i == 0) {
 			s.t.Errorf("%s ran the bad change: %t", h.Name(), ran)

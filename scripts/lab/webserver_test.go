@@ -146,7 +146,7 @@ mainSteps:
 	})
 
 	// The host boots with a bad file, so nginx fails until the agent restores the old one.
-	w.sh("echo 'oops;' >>$conf; sed -i 's,verify: ,&test -e /etc/once || { touch /etc/once; sleep 999; }; ,' site/nginx.yaml; fleet apply site").OK()
+	w.sh("echo 'oops;' >>$conf; sed -i 's,verify: ,&test -e /etc/once || { touch /etc/once; sleep 999; }; ,' site/nginx.yaml; fleet apply site --wait=false").OK()
 	w.Wait("the verification", time.Minute, func() bool { return w.web1.HasFile("/etc/once") })
 	w.web1.PowerOff()
 	w.web1.Boot()

@@ -22,7 +22,7 @@ let root: string;
 test.beforeEach(() => {
   root = `/${unique("shop")}`;
 });
-test.afterEach(({ admin }) => admin.run(`fleet param ls ${root} -o name | xargs -r fleet param rm`));
+test.afterEach(({ admin }) => admin.run(`fleet param ls ${root} -o name | xargs -r fleet param rm --force`));
 
 test("paths and search list the same parameters as the command", async ({ page, admin }) => {
   await admin.run(`

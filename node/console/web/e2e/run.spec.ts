@@ -242,7 +242,7 @@ test("a document's parameters become a form", async ({ page, admin }) => {
   await field(page, "commands").fill("cat <<END\na\n\nb\nEND");
   await button(page, "Run on 1 host").click();
   await expect(page.locator(".commands-group pre")).toHaveJSProperty("textContent", "a\n\nb\n");
-  await admin.run(`fleet document rm ${name}`);
+  await admin.run(`fleet document rm --force ${name}`);
 });
 
 test("a scoped operator can run only their document on their hosts", async ({ page, admin, logInAs }) => {
@@ -279,7 +279,7 @@ test("a scoped operator can run only their document on their hosts", async ({ pa
   const trail = await admin.run(`fleet audit ls --operator ${name}`);
   expect(trail).toContain("SendCommand");
   expect(trail).not.toMatch(/denied/i);
-  await admin.run(`fleet operator rm ${name}; fleet role rm ${name} ${name}-read; fleet document rm ${name}`);
+  await admin.run(`fleet operator rm ${name}; fleet role rm ${name} ${name}-read; fleet document rm --force ${name}`);
 });
 
 test("the form offers the account that a role allows", async ({ page, admin, logInAs }) => {

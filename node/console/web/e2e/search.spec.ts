@@ -62,7 +62,7 @@ test("one search finds hosts, commands, people, definitions and pages, within th
       expect(await admin.run(`fleet audit ls --operator ${name} --kind denial -o name`)).toBe("");
     });
   } finally {
-    await admin.run(`fleet window rm ${name}; fleet param rm /${name}/db/url /${name}/web/url
+    await admin.run(`fleet window rm ${name}; fleet param rm --force /${name}/db/url /${name}/web/url
       fleet node label node04,node16 project-; fleet operator rm ${name} --yes; fleet role rm ${name}`);
   }
 });

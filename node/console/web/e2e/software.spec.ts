@@ -22,7 +22,7 @@ test("a package's default version is changed, and its installation is prepared",
   await page.getByRole("link", { name: `Install ${name} ${version}` }).click();
   await expect(field(page, "version")).toHaveValue(version);
   await expect(button(page, "Run")).toBeDisabled();
-  await admin.run(`fleet package rm ${name}`);
+  await admin.run(`fleet package rm --force ${name}`);
 });
 
 test("pages without data claim nothing", async ({ page, admin }) => {
