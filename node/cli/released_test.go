@@ -34,6 +34,7 @@ type intendedBreak struct {
 // intendedBreaks apply to upgrade.Last. Empty the list when you pin a new release.
 var intendedBreaks = []intendedBreak{
 	{"apply-runbooks", 48, "exec fleet import hold.json ec2.json --to imported", 2, partialImport},
+	{"apply-sources", 58, "exits 64 fleet apply site --wait -o json", 2, "apply can wait with any form of output"},
 	{"import", 3, "exec fleet import prod.env aws.json --prefix /app --to infra", 2, partialImport},
 	{"import", 18, "exec fleet import shared.json nameless.json prod.env --to clean", 2, partialImport},
 	{"import-secrets", 2, "exec fleet import values.json --to infra", 2, partialImport},
@@ -111,7 +112,8 @@ func withOldDefaults(commands string) string {
 	for command, flags := range oldDefaults {
 		pattern := regexp.MustCompile(`\bfleet ` + command + ` `)
 		for i, line := range lines {
-			if !strings.HasPrefix(line, "exits 64 ") {
+			verb, args := splitLine(line)
+			if verb == "exec" || (verb == "exits" && args[0] != "64") {
 				lines[i] = pattern.ReplaceAllString(line, "${0}"+flags+" ")
 			}
 		}

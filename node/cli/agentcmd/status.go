@@ -203,6 +203,6 @@ func printAdvice(env *cmdenv.Env, f *fleet.GetStatusResult) {
 	firstTime := env.Store().FirstTime("backup-keys-" + string(f.FleetId))
 	if firstTime || remind {
 		env.Tellf("advice   no scheduled backup can be restored on an empty machine; create a key with fleet backup keygen FILE, " +
-			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY\n")
+			"then run: fleet backup schedule put NAME --with-keys --directory DIR --recipient KEY --merge\n")
 	}
 }

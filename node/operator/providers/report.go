@@ -122,7 +122,7 @@ func TestLDAP(ctx context.Context, api *client.Client, name, user string, passwo
 		r.Lease = plan
 	} else if fleet.KindOf(err) == fleet.Denied && len(r.Person.Matched) == 0 {
 		// Replace the voters' hint, which addresses the user, with one for the administrator.
-		err = fleet.Errorf(fleet.Denied, "%s", err).WithHint("map one of their groups with --group GROUP=ROLE in: fleet sso put")
+		err = fleet.Errorf(fleet.Denied, "%s", err).WithHint("map one of their groups: fleet sso put NAME --group GROUP=ROLE --merge")
 	}
 	return r, r.fail(ctx, err)
 }
