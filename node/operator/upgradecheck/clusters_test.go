@@ -4,7 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/operator/definitions"
 	"fleet/node/sim"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
@@ -35,5 +38,25 @@ func TestClusterWithAnOfflineMember(t *testing.T) {
 
 		label("n1", fleet.MaxDownLabel, "2")
 		wantChanges("with a limit", 0)
+	})
+}
+
+func TestStoredWindowWithoutTurns(t *testing.T) {
+	withFleetToUpgrade(t, func(f *sim.Fleet, admin *client.Client) {
+		t, ctx := f.T, f.T.Context()
+		content := []byte(`{"Duration":"1h","Targets":[{"All":true}],"Tasks":[{"Name":"restart","Script":"systemctl restart db"}]}`)
+		asReleased := []client.Change{definitions.NewVersion("restart", content, nil)}
+		_, err := definitions.Put(ctx, admin, fleet.WindowType, asReleased, nil)
+		testcheck.NoError(t, err)
+		if got := Run(ctx, admin, entry.MaxLevel).Unsafe; len(got) > 0 {
+			t.Errorf("without a cluster, got %+v", got)
+		}
+
+		f.CallWith(admin, "AddTagsToResource", ssm.AddTagsToResourceRequest{
+			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(f.ID("n1")), Tags: []ssm.Tag{{Key: fleet.ClusterLabel, Value: "db"}},
+		}, nil)
+		if got := Run(ctx, admin, entry.MaxLevel).Unsafe; len(got) != 1 || got[0].Name != "restart" {
+			t.Errorf("with a cluster, got %+v, want the window", got)
+		}
 	})
 }

@@ -58,6 +58,7 @@ var rules = []rule{
 	{entry.Level9, checkWindowVariables},
 	{entry.Level9, checkAssociationVariables},
 	{entry.Level9, checkOfflineMembers},
+	{entry.Level9, checkWindowTurns},
 }
 
 // allWork is the subject of a gap that is not about one definition.
