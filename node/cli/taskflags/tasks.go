@@ -21,6 +21,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/definition"
 )
 
 // A kind of task has its own flags. The kinds are in the order in which a window runs them.
@@ -320,7 +321,7 @@ func (f *Tasks) define(t *fleet.WindowTask, k kind) {
 	if t.CanaryHosts == nil && t.Canary == defaultCanary(&old) {
 		t.Canary = defaultCanary(t)
 	}
-	if kindOf(&old) != k || documentName(&old) != documentName(t) {
+	if documentName(&old) != documentName(t) {
 		// Dropping Check would turn a report into a change.
 		t.Parameters = nil
 		if check := keyLike(old.Parameters, "Check"); check != "" {
@@ -337,8 +338,11 @@ func defaultCanary(t *fleet.WindowTask) int {
 	return 0
 }
 
-// documentName returns the document or runbook of a task, without its version.
+// documentName returns the document or runbook of a task, without its version. It is "" for a command.
 func documentName(t *fleet.WindowTask) string {
+	if t.Patch != "" {
+		return definition.PatchDocument
+	}
 	name, _ := fleet.CutSelector(cmp.Or(t.Document, t.Runbook))
 	return name
 }
