@@ -4,10 +4,12 @@ package lab_test
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
 	"fleet/scripts/lab"
+	"fleet/scripts/upgrade"
 )
 
 // balancer asks a separate server whether a host is drained. So it cannot tell by itself that the
@@ -56,6 +58,7 @@ func TestHoldsBehindHaproxy(t *testing.T) {
 	n.typed(2, "fleet reboot host3 --yes --deliver-within 15s"+scripts).Has("waiting for host2: still drained")
 	n.typed(2, "fleet patch scan --label cluster=db")
 	n.typed(2, "fleet node drain host3").Has("waiting for host2: still drained")
+	n.typed(2, "fleet node release host2").Has("still drained: services that ran before do not run")
 	n.typed(0, "fleet node show host2").Has(`out of service .*patch command \w+ \(services that ran before.*association release`)
 	n.db[0].Sh("test -e /root/released && test ! -e /srv/serving").OK()
 
@@ -81,4 +84,45 @@ func TestScriptedRebootsTakeTurns(t *testing.T) {
 	for _, h := range n.db {
 		h.Sh("test -e /root/rebooted && test ! -e /run/same-boot").OK()
 	}
+}
+
+// TestPatchDrainSurvivesUpgrade upgrades a host that an update has left drained on release 0.6.0, and rolls it back.
+func TestPatchDrainSurvivesUpgrade(t *testing.T) {
+	t.Parallel()
+	n := newNight(t, 4, 1)
+	h := n.db[0]
+	released, err := os.ReadFile(upgrade.Binary(t, "0.6.0"))
+	check(t, err)
+	h.WriteFile("/root/old", string(released))
+	h.Sh("cp /usr/bin/fleet /root/new").OK()
+
+	install := func(binary string) {
+		h.Sh("install /root/" + binary + " /usr/bin/fleet && systemctl restart fleet").OK()
+		h.WaitReady()
+	}
+	wantDrained := func() {
+		n.typed(2, "fleet patch scan host2").Has("drained")
+		n.typed(2, "fleet node drain host3").Has("waiting for host2")
+		h.Sh("test ! -e /srv/serving").OK()
+	}
+
+	install("old")
+	n.desk.WriteFile("/root/health", "test ! -e /root/sick -o $FLEET_PATCH_PHASE = before\n")
+	h.WriteFile("/root/sick", "")
+	n.publish("db", "1.1")
+	n.typed(2, "fleet patch install host2 --yes --health /root/health"+hooks)
+	wantDrained()
+
+	install("new")
+	n.typed(0, "fleet state put motd --node host2 --before /root/drain --after /root/undrain -- true")
+	wantDrained()
+
+	n.typed(0, "fleet state rm motd")
+	install("old")
+	wantDrained()
+
+	install("new")
+	h.Sh("rm /root/sick").OK()
+	n.typed(0, "fleet node release host2")
+	h.Sh("test -e /srv/serving").OK()
 }
