@@ -29,7 +29,7 @@ def test_a_calendar_is_a_freeze(admin, ssm, limited):
     fails("DuplicateDocumentContent", ssm.update_document, **update)
 
     # A change by the CLI is visible, and its choice of windows survives an update.
-    admin.run(f"fleet freeze put {name} --from 2098-01-01 --until 2098-01-02 --window 'prod-*'")
+    admin.run(f"fleet freeze put {name} --from 2098-01-01 --until 2098-01-02 --window 'prod-*' --replace")
     assert "DTSTART:20980101T000000Z" in ssm.get_document(Name=name)["Content"]
     ssm.update_document(**update)
     assert "prod-*" in admin.run(f"fleet freeze show {name}")
@@ -40,7 +40,7 @@ def test_a_calendar_is_a_freeze(admin, ssm, limited):
 
 def test_other_freezes_are_not_calendar_documents(admin, ssm):
     name = unique("freeze")
-    admin.run(f"fleet freeze put {name} --from 2098-01-01 --until 2098-01-02")
+    admin.run(f"fleet freeze put {name} --from 2098-01-01 --until 2098-01-02 --replace")
     assert ssm.list_documents(Filters=[{"Key": "Name", "Values": [name]}])["DocumentIdentifiers"] == []
     fails("InvalidDocument", ssm.delete_document, Name=name)
     admin.run(f"fleet freeze rm {name}")

@@ -126,7 +126,7 @@ def test_import_from_moto(moto, tmp_path):
 
     with empty_fleet(tmp_path / "to") as (admin, gateway):
         printed = import_export(aws, admin)
-        admin.run("fleet apply infra; fleet diff infra")
+        admin.run("fleet apply infra --strict=false; fleet diff infra")  # the empty fleet lacks the labels
         assert describe_basic(gateway.client()) == describe_basic(source)
     assert "the baseline unreadable" in printed.partition("Left out:")[2]
 
@@ -137,6 +137,6 @@ def test_import_from_another_fleet(tmp_path):
         populate(aws, "basic.tf", "rest.tf")
         export(aws)
         import_export(aws, admin)
-        admin.run("fleet apply infra; fleet diff infra")
+        admin.run("fleet apply infra --strict=false; fleet diff infra")  # the empty fleet lacks the labels
         for describe in [describe_basic, describe_rest]:
             assert describe(gateway.client()) == describe(source.client())

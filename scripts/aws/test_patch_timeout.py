@@ -53,7 +53,7 @@ def test_association(admin, ssm, document):
         assert stored_timeout(admin, "state", name) == timeout
 
     # One that was stored without a timeout stays that way.
-    admin.run(f"fleet state put {name} --label role=none --schedule once --document {DOCUMENT} Operation=Install")
+    admin.run(f"fleet state put {name} --label role=none --schedule once --document {DOCUMENT} Operation=Install --replace")
     ssm.update_association(AssociationId=id, **fields, Parameters=INSTALL)
     assert stored_timeout(admin, "state", name) is None
     ssm.delete_association(AssociationId=id)
@@ -78,7 +78,7 @@ def test_window_task(admin, ssm):
         assert stored_timeout(admin, "window", name) == timeout
 
     # One that was stored without a timeout stays that way.
-    admin.run(f"fleet window put {name} --label role=none --schedule '{never}' --duration 1h --patch")
+    admin.run(f"fleet window put {name} --label role=none --schedule '{never}' --duration 1h --patch --replace")
     task["WindowTaskId"] = ssm.describe_maintenance_window_tasks(WindowId=window)["Tasks"][0]["WindowTaskId"]
     ssm.update_maintenance_window_task(**task, TaskInvocationParameters=options(INSTALL))
     assert stored_timeout(admin, "window", name) is None

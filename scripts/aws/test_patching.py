@@ -289,5 +289,5 @@ def test_an_association_installs(admin, ssm, document):
     assert "Patch: Install" in stored and "100%" not in stored
     assert "100%" in str(ssm.update_association(AssociationId=id, **fields, MaxConcurrency="100%"))
     fails("InvalidSchedule", ssm.update_association, AssociationId=id, **{**fields, "ScheduleExpression": "rate(1 minute)"})
-    admin.run(f"fleet state put {name} --label PatchGroup={name} --schedule once --document AWS-RunPatchBaseline Operation=Install")
+    admin.run(f"fleet state put {name} --label PatchGroup={name} --schedule once --document AWS-RunPatchBaseline Operation=Install --replace")
     ssm.delete_association(AssociationId=id)

@@ -82,7 +82,7 @@ func (p *patches) until(h *lab.Host, line, expression string) {
 // window stores the window "night" for the cluster.
 func (n *night) window(flags string) {
 	n.t.Helper()
-	n.typed(0, "fleet window put night --duration 1h --label cluster=db --patch"+flags)
+	n.typed(0, "fleet window put night --replace --duration 1h --label cluster=db --patch"+flags)
 }
 
 // readMail prints the mail that the admin host has received.

@@ -184,7 +184,7 @@ func (l *accountsLab) checkInterruptedCreation() {
 }
 
 func (l *accountsLab) checkRoleLosesGroup() {
-	const putDevs = "fleet role put devs --may StartSession --account +personal --label role=web"
+	const putDevs = "fleet role put devs --may StartSession --account +personal --label role=web --replace"
 	l.ctl.Sh(putDevs + " --group missing").OK()
 	l.as("bob", "fleet exec web1 -- true").Want(255).Has(`names the group missing`)
 

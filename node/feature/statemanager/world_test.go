@@ -113,7 +113,10 @@ func (w *world) voter(id fleet.NodeID) *rpc.Server {
 		}
 		return &rpc.OwnRecord{Epoch: 1, Index: w.lists[id].Labels, Name: fmt.Sprint("web", w.lists[id].Labels)}, nil
 	}))
-	rpc.MethodDrainBegin.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.DrainBeginRequest) (*rpc.DrainBeginResponse, error) {
+	rpc.MethodDrainBegin.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.DrainBeginRequest) (*rpc.DrainBeginResponse, error) {
+		if req.Held {
+			return new(rpc.DrainBeginResponse), nil // no runbook has locked the host
+		}
 		w.guard.Lock()
 		defer w.guard.Unlock()
 		return new(w.leaderSays), nil

@@ -206,7 +206,7 @@ func samples() []any {
 		&GoBackRequest{Association: "app", Holding: true, Done: true},
 		&GoBackResponse{Wait: "wait", PauseSeconds: 5},
 		&DrainStateResponse{Changing: true, Failures: []DrainFailure{{Association: "app", Reason: "reason", Drained: true}}},
-		&DrainBeginRequest{Command: command, Reboot: true},
+		&DrainBeginRequest{Command: command, Reboot: true, Held: true},
 		&DrainStateResponse{Holds: holds},
 		&PatchStateResponse{Holds: holds},
 		&HoldsReport{Holds: holds},

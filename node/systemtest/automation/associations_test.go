@@ -175,8 +175,8 @@ func TestAssociationPauseAndRemoval(t *testing.T) {
 		removeDefinition(f.Fleet, fleet.AssociationType, "a")
 		time.Sleep(3 * time.Second)
 		f.expectRuns("removed", "a 1", 0, f.nextDay)
-		if files, _ := f.stored("n2", "associations"); files != 1 {
-			f.T.Errorf("%d files remain, want only the list", files)
+		if files, _ := f.stored("n2", "associations"); files != 2 {
+			f.T.Errorf("%d files remain, want only the list and the host's labels", files)
 		}
 		if rows := f.Nodes["n2"].Associations.Status(); len(rows) > 0 {
 			f.T.Errorf("n2 reports %+v, want no association", rows)

@@ -6,7 +6,7 @@ test("an association shows its hosts by status, and is run, paused and deleted",
   const script = `case $FLEET_NODE_ID in
 ${await idOf("node17")}) echo "disk full" >&2; exit 3;;
 ${await idOf("node18")}) echo "would change: /srv/motd";; esac`;
-  const put = `fleet state put ${name} --label role=db --schedule 'rate(1 day)' --description '${markup}' --concurrency 5`;
+  const put = `fleet state put ${name} --label role=db --schedule 'rate(1 day)' --description '${markup}' --concurrency 5 --replace`;
   await admin.run(`${put} --canary node16 --max-errors 1 -- '${script}' || test $? = 2`);
   try {
     await page.goto("/associations");

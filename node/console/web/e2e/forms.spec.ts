@@ -49,7 +49,7 @@ test("a window is created and edited, and a freeze shows what it skips", async (
     await page.getByRole("link", { name: `Edit ${name}` }).click();
     await field(page, "Duration").fill("4h");
     await expect(button(page, "Save")).toBeEnabled();
-    await admin.run(`fleet window put ${name} --schedule 'cron(0 2 * * ? *)' --duration 1h --label role=db -- true`);
+    await admin.run(`fleet window put ${name} --schedule 'cron(0 2 * * ? *)' --duration 1h --label role=db --replace -- true`);
     await button(page, "Save").click();
     await expect(page.getByRole("alert")).toContainText("was changed or deleted after you opened it");
     expect((await stored()).Version).toBe(3);

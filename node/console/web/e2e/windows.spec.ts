@@ -91,7 +91,7 @@ test("a role limits the windows, and one whose owner lost a permission cannot ru
     await expect(page.getByRole("region", { name: "Windows" }).getByRole("link")).toHaveText([`${team}-check`]);
     await page.getByRole("link", { name: `${team}-check` }).click();
     await expect(page.getByText("role=db (5 hosts)")).toBeVisible();
-    await admin.run(`fleet role put ${team} --may DefineWindow,SignalExecution --prefix ${team}`);
+    await admin.run(`fleet role put ${team} --may DefineWindow,SignalExecution --prefix ${team} --replace`);
     await expect(page.locator(".page-head .status")).toHaveText("Cannot run");
     await expect(page.getByText("the window cannot run:")).toContainText("SendCommand");
     expect(await admin.run(`fleet audit ls --kind denial --operator ${team} -o name`)).toBe("");
