@@ -119,7 +119,7 @@ func TestCrashAfterCanaryFailsRollout(t *testing.T) {
 		`    finally: os._exit(1)\n` +
 		`if socket.gethostname() == "app1": t.Thread(target=crash).start()`
 	s.edit(`s/^VERSION = .*/VERSION = "1.1"\n`+crashesLater+`/`, "files/shop.py")
-	s.apply(2).Has(`app1: association app: shop.service failed after the change`).Has(`version 1 stays active`)
+	s.apply(2).Has(`app1: association app has failed on it`).Has(`version 1 stays active`)
 
 	s.until(s.desk, "for n in 1 2 3 4; do curl -fsS http://app$n:8080; done | grep -c 1.0", "^4")
 	s.until(s.desk, "fleet state show app", `(?s)0 failed, 0 unknown`)

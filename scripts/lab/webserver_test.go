@@ -61,7 +61,7 @@ func (w webSite) sh(script string) lab.Result {
 
 // next applies a good version that serves a new text.
 func (w webSite) next(text string) {
-	w.sh(`rm -r site; cp -r good site; sed -i 's/ in / ` + text + ` /' $conf; fleet apply site --strict --wait`).OK()
+	w.sh(`rm -r site; cp -r good site; sed -i 's/ in / ` + text + ` /' $conf; fleet apply site`).OK()
 	w.sh("curl -sk https://web1/health https://web2/health").Has("web1 " + text + " prod\nweb2 " + text + " prod")
 }
 
@@ -84,12 +84,12 @@ func TestWebServer(t *testing.T) {
 		{"sysctl", "sed -i s/8192/lots/ site/nginx.yaml", "somaxconn"},
 	} {
 		before := w.web1.Sh(webState).OK()
-		t.Logf("%s:\n%s", c.part, w.sh(c.breaks+"; fleet apply site --wait").Want(2).Has("web1: .*"+c.reason).Stdout)
+		t.Logf("%s:\n%s", c.part, w.sh(c.breaks+"; fleet apply site --strict=false").Want(2).Has("web1: .*"+c.reason).Stdout)
 		if after := w.web1.Sh(webState); after.Stdout != before.Stdout || after.Stderr != "" {
 			t.Errorf("%s left the canary with\n%s%s", c.part, after.Stdout, after.Stderr)
 		}
 		if c.part == "certificate" {
-			w.sh("cat cert.pem key.pem | fleet param put /www/tls --secret --file -; fleet apply site --wait").OK()
+			w.sh("cat cert.pem key.pem | fleet param put /www/tls --secret --file -; fleet apply site --strict=false").OK()
 		}
 		w.next(c.part)
 	}
@@ -113,17 +113,17 @@ func TestWebServerInterrupted(t *testing.T) {
 		})
 		w.sh("rm -r site; cp -r good site").OK()
 	}
-	w.sh("echo ExecStartPre=/bin/false >>$unit; fleet apply site --wait").Want(2).Has("rolled back: restart nginx")
+	w.sh("echo ExecStartPre=/bin/false >>$unit; fleet apply site --strict=false").Want(2).Has("rolled back: restart nginx")
 	restored("a failed restart")
-	w.sh("sed -i s/443/444/ $conf; fleet apply site --wait").Want(2).Has("rolled back: the health command")
+	w.sh("sed -i s/443/444/ $conf; fleet apply site --strict=false").Want(2).Has("rolled back: the health command")
 	restored("a failed health check")
 
 	// The first start of a stopped service is part of the transaction.
-	w.sh("fleet apply site --wait").OK()
+	w.sh("fleet apply site --strict=false").OK()
 	w.web1.Sh("systemctl stop nginx").OK()
-	w.sh("echo User=www-data >>$unit; fleet apply site --wait").Want(2).Has("rolled back: .*failed to start")
+	w.sh("echo User=www-data >>$unit; fleet apply site --strict=false").Want(2).Has("rolled back: .*failed to start")
 	restored("a failed start")
-	w.sh("fleet apply site --wait").OK()
+	w.sh("fleet apply site --strict=false").OK()
 	w.web1.Sh("systemctl stop nginx").OK()
 	w.sh("echo >>$conf; fleet document put site/nginx.yaml; fleet run web1 --document nginx").OK().Has("changed: service nginx: start")
 	w.sh("fleet run web1 --document nginx Check=Ture").Has("invalid value")
@@ -146,7 +146,7 @@ mainSteps:
 	})
 
 	// The host boots with a bad file, so nginx fails until the agent restores the old one.
-	w.sh("echo 'oops;' >>$conf; sed -i 's,verify: ,&test -e /etc/once || { touch /etc/once; sleep 999; }; ,' site/nginx.yaml; fleet apply site --wait=false").OK()
+	w.sh("echo 'oops;' >>$conf; sed -i 's,verify: ,&test -e /etc/once || { touch /etc/once; sleep 999; }; ,' site/nginx.yaml; fleet apply site --strict=false --wait=false").OK()
 	w.Wait("the verification", time.Minute, func() bool { return w.web1.HasFile("/etc/once") })
 	w.web1.PowerOff()
 	w.web1.Boot()

@@ -215,7 +215,7 @@ func (p *patches) deadMirror() {
 	p.desk.Fleet("window", "put", "scan", "--node", "host[4-5]", "--duration", "1h", "--scan").OK()
 	p.show("window", "run", "scan").Want(2).Has(`2 failed \(host\[4-5\]\)`)
 	p.lab.Wait("both hosts to be unknown", windowLimit, func() bool { return p.do(0, "status", "host[4-5]").Hosts.Unknown == 2 })
-	p.show("patch", "status", "host[4-5]", "--by", "patch").Has("host5  unknown: .*not all fresh")
+	p.show("patch", "status", "host[4-5]", "--by", "patch").Has(`host\[4-5\]  unknown: cannot refresh the package sources`)
 }
 
 // show runs fleet on the admin host and logs its output.

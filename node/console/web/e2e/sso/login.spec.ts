@@ -36,7 +36,7 @@ let stopFleet: () => Promise<void>;
 const faults: string[] = [];
 
 const put = (name: Name, lifetime: string) =>
-  admin.run(`fleet sso put ${name} ${providers[name].flags} --description '${providers[name].title}' --ca ${dir}/ca.pem \
+  admin.run(`fleet sso put ${name} --replace ${providers[name].flags} --description '${providers[name].title}' --ca ${dir}/ca.pem \
     --group web-team=web --group db-team=db --lifetime ${lifetime}`);
 
 test.describe.configure({ mode: "serial" });
@@ -264,7 +264,7 @@ test("access ends when a login expires", async () => {
 
 test("an administrator schedules a first patch night, and nothing else that outlives their login", async ({ browser }) => {
   await admin.run(`fleet operator put console --role admin
-    fleet sso put slapd ${providers.slapd.flags} --description OpenLDAP --ca ${dir}/ca.pem --group web-team=admin`);
+    fleet sso put slapd ${providers.slapd.flags} --description OpenLDAP --ca ${dir}/ca.pem --group web-team=admin --replace`);
   const page = await newBrowser(browser, "/edit/window");
   await logIn(page, "slapd", "alice");
   await field(page, "Name").fill("night");
