@@ -89,8 +89,11 @@ var upgradeSteps = map[string][]string{
 		"\nexists health-ran after-ran", "\nexists after-ran", // a health script runs only once the after script has passed
 		"patch install --all --after pass --yes", "node release node01 --after pass --health pass",
 	},
-	"import-account":           {"--account no-secret.json", "--type String --account no-secret.json"},
-	"import-secrets":           {"/fimp/env --to env\n", "/fimp/env --to env --type String\n"},
+	"import-account": {"--account no-secret.json", "--type String --account no-secret.json"},
+	"import-secrets": {"/fimp/env --to env\n", "/fimp/env --to env --type String\n"},
+	"state-failed-release": { // let the host return to service before its association is removed
+		"exec fleet state rm app", "until '(?s)in sync.*failed.*in sync.*failed' fleet state history app node01\nexec fleet state rm app",
+	},
 	"session-recording-labels": {"srlquiet!=yes", "srlquiet?!=yes"},
 }
 
