@@ -17,7 +17,6 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
-	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
@@ -145,7 +144,7 @@ func readSavedTarget(ctx context.Context, api *client.Client, name fleet.TargetN
 	}
 
 	t := &savedTarget{Description: found[0].Description}
-	t.Labels, _, _ = targets.FromTargets(operator.Map(found[0].Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) }))
+	t.Labels, _ = targets.LabelsOf(found[0]) // nil if the target has only a node set
 	if found[0].NodeSet != "" {
 		t.Nodes = []string{found[0].NodeSet}
 	}

@@ -26,6 +26,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
@@ -308,7 +309,7 @@ func documentContent(ctx context.Context, c *call.Call, a *storedVersion) ([]byt
 	if definition.BuiltIn(name) {
 		v, err = commandbuild.BuiltInDocument(reference)
 	} else {
-		v, err = pinnedStore(ctx, c, a.Pinned).Find(objects.Document.Type, reference)
+		v, err = windows.PinnedStore(definitions.Store(ctx, c.API), a.Pinned).Find(objects.Document.Type, reference)
 	}
 	if err != nil {
 		return nil, err

@@ -13,7 +13,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"reflect"
 	"strings"
 
@@ -27,8 +26,8 @@ import (
 	"fleet/node/gateway/targeting"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
+	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
-	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
@@ -178,7 +177,7 @@ func (v *storedVersion) resolve(
 	}
 
 	v.CanaryHosts = nil
-	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &v.Association, c.API.Time())
+	notes, err := associations.Resolve(ctx, c.API, windows.PinnedStore(definitions.Store(ctx, c.API), pins), &v.Association, c.API.Time())
 	if err != nil {
 		return err
 	}
@@ -207,18 +206,6 @@ func (v *storedVersion) canKeepTargets(sent []ssm.Target) bool {
 	}
 	shown := v.extras.Targets.Or(v.targets())
 	return len(sent) == 0 || reflect.DeepEqual(sent, shown)
-}
-
-// pinnedStore reads pinned documents at their pinned versions.
-func pinnedStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) commandbuild.Store {
-	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
-		canBePinned := typ == objects.Document.Type || typ == objects.Runbook.Type
-		if pin, pinned := pins[reference]; pinned && canBePinned {
-			name, _ := fleet.CutSelector(reference)
-			reference = fmt.Sprintf("%s:%d", name, pin.Version)
-		}
-		return definitions.Find(ctx, c.API, typ, reference)
-	})
 }
 
 // associationError adds an SSM error code to an error from the operator library or the leader.

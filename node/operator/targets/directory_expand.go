@@ -63,7 +63,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 		return nil, err
 	}
 	d.targets = append(d.targets, *t)
-	labels, ok := targetLabels(*t)
+	labels, ok := LabelsOf(*t)
 	if !ok && len(t.Targets) > 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "saved target %s has label selectors that this release does not support", name).
 			WithHint("upgrade the client")

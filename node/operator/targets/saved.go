@@ -76,8 +76,8 @@ func FindSaved(ctx context.Context, api *client.Client, name string) (*fleet.Tar
 	return nil, err
 }
 
-// targetLabels returns the label filters of a saved target.
-func targetLabels(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
+// LabelsOf returns the label filters of a saved target.
+func LabelsOf(t fleet.TargetView) ([]fleet.LabelFilter, bool) {
 	targets := operator.Map(t.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) })
 	labels, _, ok := FromTargets(targets)
 	return labels, ok

@@ -192,7 +192,7 @@ func (s *Selection) useLabelsOfTarget(ctx context.Context, api *client.Client, s
 	if err != nil {
 		return false, err
 	}
-	labels, ok := targetLabels(*t)
+	labels, ok := LabelsOf(*t)
 	if !ok || t.NodeSet != "" {
 		return false, nil
 	}

@@ -16,7 +16,6 @@ import (
 	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
-	"fleet/node/ssm"
 )
 
 // Resolve turns a window as it was written into the form that is stored, and validates it
@@ -61,7 +60,7 @@ func (r *resolver) resolveWindow(ctx context.Context, store commandbuild.Store, 
 
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
-		pinErr := commandbuild.Pin(pinnedStore(store, t.Pinned), t)
+		pinErr := commandbuild.Pin(PinnedStore(store, t.Pinned), t)
 		patchErr := r.checkPatching(ctx, w, t)
 		if err := cmp.Or(pinErr, patchErr); err != nil {
 			return nil, window.InField("task "+t.Name, err)
@@ -70,8 +69,8 @@ func (r *resolver) resolveWindow(ctx context.Context, store commandbuild.Store, 
 	return r.notes, nil
 }
 
-// pinnedStore returns a store in which each reference that has a pin finds that version.
-func pinnedStore(store commandbuild.Store, pins map[string]fleet.DocumentPin) commandbuild.Store {
+// PinnedStore returns a store in which each reference that has a pin finds that version.
+func PinnedStore(store commandbuild.Store, pins map[string]fleet.DocumentPin) commandbuild.Store {
 	if len(pins) == 0 {
 		return store
 	}
@@ -176,8 +175,7 @@ func (r *resolver) useLabels(ctx context.Context, t *fleet.WindowTarget) error {
 	if err != nil {
 		return err
 	}
-	conditions := operator.Map(saved.Targets, func(s fleet.Target) ssm.Target { return ssm.Target(s) })
-	labels, _, ok := targets.FromTargets(conditions)
+	labels, ok := targets.LabelsOf(*saved)
 	hasOnlyLabels := ok && saved.NodeSet == "" && len(labels) > 0
 	if hasOnlyLabels {
 		for _, label := range labels {
