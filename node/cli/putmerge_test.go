@@ -17,9 +17,11 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/operator/access"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
 )
 
 // A putCase is an object with as many settings as fit together.
@@ -143,6 +145,29 @@ func TestPutNeverDropsSettings(t *testing.T) {
 			}
 			mustPut(append(slices.Clone(values), "replace")...)
 		}
+	}
+}
+
+// A merge must not undo a change that someone has made since it read the definition.
+func TestPutChecksTheVersion(t *testing.T) {
+	w, f := startFleet(t, 1, 1)
+	api, err := client.Open(t.Context(), f.Credential(), client.Options{})
+	testcheck.NoError(t, err)
+	defer api.Close()
+
+	w.succeeds(t, "window", "put", "w", "--duration", "1h", "--all", "--", "true")
+	w.succeeds(t, "role", "put", "r", "--may", "SendCommand")
+	readWindow, err := windows.Content(t.Context(), api, "w")
+	testcheck.NoError(t, err)
+	readRole, err := access.StoredRole(t.Context(), api, "r")
+	testcheck.NoError(t, err)
+	w.succeeds(t, "window", "put", "w", "--duration", "2h", "--merge")
+	w.succeeds(t, "role", "put", "r", "--label", "env=test", "--merge")
+
+	_, windowErr := windows.Put(definitions.Expect(t.Context(), fleet.WindowType, "w", 1), api, "w", readWindow, "", w.Now())
+	_, roleErr := access.PutRole(definitions.Expect(t.Context(), fleet.RoleType, "r", 1), api, "r", readRole)
+	if fleet.KindOf(windowErr) != fleet.Conflict || fleet.KindOf(roleErr) != fleet.Conflict {
+		t.Errorf("got %v and %v, want two conflicts", windowErr, roleErr)
 	}
 }
 

@@ -126,3 +126,22 @@ func TestPatchDrainSurvivesUpgrade(t *testing.T) {
 	n.typed(0, "fleet node release host2")
 	h.Sh("test -e /srv/serving").OK()
 }
+
+// TestDeadMemberIsRepairedWithoutTurn restarts a service through an association while the other member is drained.
+// That must wait if the service runs, but not if it is dead.
+func TestDeadMemberIsRepairedWithoutTurn(t *testing.T) {
+	t.Parallel()
+	p := newPatches(t, 2, 1)
+	h := p.hosts[0]
+	h.WriteFile("/etc/systemd/system/app.service", "[Service]\nExecStartPre=grep -q good /etc/app.conf\nExecStart=sleep 1000\n")
+	h.Sh("echo bad >/etc/app.conf; ! systemctl start app").OK()
+	p.typed(0, "fleet node label host1,host2 cluster=app && fleet node drain host2")
+
+	const put = "fleet state put app --node host1 --document Fleet-File Path=/etc/app.conf Restart=app"
+	p.typed(0, put+" Content=good")
+	started := h.Sh("systemctl is-active app && systemctl show -p InvocationID app").OK().Stdout
+
+	p.typed(0, put+" Content=good2 --detach")
+	p.until(p.desk, "fleet command show last", "waiting for host2: it is out of service")
+	h.Sh("systemctl is-active app && systemctl show -p InvocationID app").Has(started)
+}

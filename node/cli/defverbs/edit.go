@@ -132,7 +132,8 @@ func (e Edit[T]) omitted(stored *T, typed, completed settings) (settings, error)
 	omitted, err := settingsOf(stored)
 	maps.DeleteFunc(omitted, func(path, value string) bool {
 		_, present := completed[path]
-		return typed.has(path, value) || completed.has(path, value) || (present && !mergeable)
+		givenAnew := present && !mergeable
+		return typed.has(path, value) || completed.has(path, value) || givenAnew
 	})
 	return omitted, err
 }
@@ -141,11 +142,9 @@ func (e Edit[T]) omitted(stored *T, typed, completed settings) (settings, error)
 func confirmDropping(env *cmdenv.Env, what string, omitted settings) error {
 	var names []string
 	for _, path := range slices.Sorted(maps.Keys(omitted)) {
-		switch value := omitted.valueText(path); {
-		case isItemName(path):
-		case value == "set":
+		if value := omitted.valueText(path); value == hiddenValue {
 			names = append(names, path)
-		default:
+		} else {
 			names = append(names, path+"="+value)
 		}
 	}
@@ -172,11 +171,10 @@ func CheckNoMerge(c *cli.Context) error {
 	return nil
 }
 
-// MergeLabels returns the filters of given, and those of stored for keys that no list in mentioned has.
-func MergeLabels(stored, given []fleet.LabelFilter, mentioned ...[]fleet.LabelFilter) []fleet.LabelFilter {
-	all := slices.Concat(append(mentioned, given)...)
+// MergeLabels returns the filters of given, after those of stored that have other keys.
+func MergeLabels(stored, given []fleet.LabelFilter) []fleet.LabelFilter {
 	kept := slices.DeleteFunc(slices.Clone(stored), func(old fleet.LabelFilter) bool {
-		return slices.ContainsFunc(all, func(f fleet.LabelFilter) bool { return f.Key == old.Key })
+		return slices.ContainsFunc(given, func(f fleet.LabelFilter) bool { return f.Key == old.Key })
 	})
 	return slices.Concat(kept, given)
 }

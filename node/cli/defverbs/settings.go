@@ -1,7 +1,6 @@
 package defverbs
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -18,6 +17,9 @@ type settings map[string]string
 
 // resolvedFields are filled in when an object is stored, so they are not settings.
 var resolvedFields = []string{"Pinned", "InstanceIds", "ExcludeIds", "SHA256", "Includes", "Priority"}
+
+// hiddenValue is shown for a setting that has no value to show.
+const hiddenValue = "set"
 
 func settingsOf(object any) (settings, error) {
 	encoded, err := json.Marshal(object)
@@ -51,7 +53,7 @@ func (s settings) add(path string, value any) {
 			return
 		}
 		for i, item := range value {
-			s.add(below(cmp.Or(nameOf(item), strconv.Itoa(i+1))), item)
+			s.addItem(below, i, item)
 		}
 	default:
 		if text := fmt.Sprint(value); text != "" {
@@ -65,15 +67,24 @@ func isObject(value any) bool {
 	return ok
 }
 
-// nameOf returns what identifies an item of a list, such as a task or a label, or "".
-func nameOf(item any) string {
-	fields, _ := item.(map[string]any)
+// addItem adds an item of a list, such as a task or a label, under its name or else its position. An item that has
+// nothing but its name is a setting too: a label without values narrows a selection.
+func (s settings) addItem(pathOf func(name string) string, index int, item any) {
+	fields, _ := item.(map[string]any) // add has checked the type
+	path := pathOf(strconv.Itoa(index + 1))
 	for _, field := range []string{"Name", "Key", "Group"} {
 		if name, ok := fields[field].(string); ok {
-			return name
+			path = pathOf(name)
+			delete(fields, field)
+			break
 		}
 	}
-	return ""
+
+	count := len(s)
+	s.add(path, fields)
+	if len(s) == count {
+		s[path] = hiddenValue
+	}
 }
 
 // has reports whether s has a setting with this value.
@@ -88,7 +99,7 @@ func (s settings) differences(newer settings) (lines []string) {
 	maps.Copy(all, newer)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
 		unchanged := s.has(path, all[path]) && newer.has(path, all[path])
-		if unchanged || isItemName(path) {
+		if unchanged {
 			continue
 		}
 
@@ -100,13 +111,6 @@ func (s settings) differences(newer settings) (lines []string) {
 		}
 	}
 	return lines
-}
-
-// isItemName reports whether a path is that of an item's name, which the paths of its other fields show.
-// The documents of a role can have no other field.
-func isItemName(path string) bool {
-	namesTask := strings.HasPrefix(path, "Tasks.") && strings.HasSuffix(path, ".Name")
-	return namesTask || strings.HasSuffix(path, ".Key") || strings.HasSuffix(path, ".Group")
 }
 
 // valueText returns a value for display. It hides long values, and those that can contain a password.
@@ -121,7 +125,7 @@ func (s settings) valueText(path string) string {
 	case !ok:
 		return "none"
 	case sensitive || len(value) > maxShown || strings.Contains(value, "\n"):
-		return "set"
+		return hiddenValue
 	}
 	return value
 }

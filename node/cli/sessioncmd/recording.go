@@ -109,8 +109,8 @@ func applyRecordingFlags(c *cli.Context, p *fleet.RecordingPolicy) error {
 	if p.All {
 		p.Labels, p.Without = nil, nil
 	}
-	p.Labels = defverbs.MergeLabels(p.Labels, labels, without)
-	p.Without = defverbs.MergeLabels(p.Without, without, labels)
+	p.Labels = defverbs.MergeLabels(p.Labels, labels)
+	p.Without = defverbs.MergeLabels(p.Without, without)
 
 	opt.Syslog.Update(c, &p.Syslog)
 	replacesAuditors := opt.NewKey.IsSet(c) && !defverbs.Opt.Merge.Get(c)

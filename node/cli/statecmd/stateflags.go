@@ -117,7 +117,9 @@ func (f *givenFlags) apply(a *fleet.Association) error {
 	a.Health = cmp.Or(f.hooks.Health, a.Health)
 
 	t := association.TaskOf(a)
-	f.tasks.ApplyOnlyTask(t)
+	if err := f.tasks.ApplyOnlyTask(t); err != nil {
+		return err
+	}
 	if opt.Check.IsSet(c) {
 		maps.DeleteFunc(t.Parameters, func(name string, _ []string) bool { return strings.EqualFold(name, "Check") })
 	}

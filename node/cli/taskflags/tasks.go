@@ -55,6 +55,7 @@ type Tasks struct {
 	hosts      targets.Selector
 	canary     rollout.Options
 	patch      patching.Options
+	patchErr   error // counts only for a patch task, because a command has other limits for --timeout
 	script     string
 	parameters map[kind]map[string][]string
 }
@@ -84,9 +85,7 @@ func Read(env *cmdenv.Env, c *cli.Context, l defverbs.PutLine) (*Tasks, error) {
 		return nil, err
 	}
 
-	if err := f.readPatching(); err != nil {
-		return nil, err
-	}
+	f.patchErr = f.readPatching()
 	if f.parameters[documentKind], err = remoterun.DocumentParameters(cmdenv.WithArgs(c, l.Parameters)); err != nil {
 		return nil, err
 	}
@@ -150,9 +149,6 @@ func (f *Tasks) readCommand(env *cmdenv.Env, words []string) error {
 // readPatching reads the options of a patch task.
 func (f *Tasks) readPatching() (err error) {
 	c := f.c
-	if !slices.Contains(f.defined, patchKind) && !defverbs.Opt.Merge.Get(c) {
-		return nil // its limits of --timeout do not apply to a command
-	}
 	if f.patch, err = patchflags.ReadOptions(c); err != nil {
 		return err
 	}
@@ -233,8 +229,8 @@ func (f *Tasks) ApplyHosts(selected *[]fleet.WindowTarget, required bool) error 
 	if given.All {
 		t.Labels, t.Without, t.Nodes, t.InstanceIds = nil, nil, nil, nil
 	}
-	t.Labels = defverbs.MergeLabels(t.Labels, given.Labels, given.Without)
-	t.Without = defverbs.MergeLabels(t.Without, given.Without, given.Labels)
+	t.Labels = defverbs.MergeLabels(t.Labels, given.Labels)
+	t.Without = defverbs.MergeLabels(t.Without, given.Without)
 	if len(given.Sets) > 0 {
 		t.Nodes, t.InstanceIds = given.Sets, nil
 	}
@@ -263,7 +259,9 @@ func (f *Tasks) ApplyTasks(w *fleet.Window) error {
 	}
 
 	for i := range w.Tasks {
-		f.setOptions(&w.Tasks[i])
+		if err := f.setOptions(&w.Tasks[i]); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -288,11 +286,11 @@ func insertTask(w *fleet.Window, k kind) int {
 }
 
 // ApplyOnlyTask changes the task of an association. A task of another kind replaces it.
-func (f *Tasks) ApplyOnlyTask(t *fleet.WindowTask) {
+func (f *Tasks) ApplyOnlyTask(t *fleet.WindowTask) error {
 	for _, k := range f.defined {
 		f.define(t, k)
 	}
-	f.setOptions(t)
+	return f.setOptions(t)
 }
 
 // define sets what a task runs. It keeps the parameters that still apply.
@@ -348,8 +346,12 @@ func documentName(t *fleet.WindowTask) string {
 }
 
 // setOptions gives a task the options that apply to its kind.
-func (f *Tasks) setOptions(t *fleet.WindowTask) {
+func (f *Tasks) setOptions(t *fleet.WindowTask) error {
 	c, k := f.c, kindOf(t)
+	if k == patchKind && f.patchErr != nil {
+		return f.patchErr
+	}
+
 	for name, flag := range flagOfParameter[k] {
 		if flag.IsSet(c) {
 			delete(t.Parameters, name)
@@ -386,6 +388,7 @@ func (f *Tasks) setOptions(t *fleet.WindowTask) {
 	}
 	Opt.StopOnFailure.Update(c, &t.StopOnFailure)
 	f.setRateControl(t)
+	return nil
 }
 
 // setRateControl gives a task the limits that apply to its kind. A runbook has no canaries and

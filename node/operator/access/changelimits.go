@@ -27,6 +27,10 @@ func onlyReadsPaths(r fleet.AccessRule) bool {
 	return slices.Equal(r.Operations, []string{policy.Read}) && len(r.Paths) > 0 && !ActsOnHosts(&r)
 }
 
+func errNeedsFile(why string) error {
+	return operator.Usagef("%s", why).WithHint("edit the output of fleet role show NAME -o yaml, and put it with --file")
+}
+
 // SetOperations replaces what a role allows, and keeps its limits. Its rules must differ only in those.
 func SetOperations(role *fleet.AccessRole, operations []string) error {
 	main, reading := mainRules(role)
@@ -37,8 +41,7 @@ func SetOperations(role *fleet.AccessRole, operations []string) error {
 	stored := main[0].Operations
 	for i := range main {
 		if !slices.Equal(main[i].Operations, stored) {
-			return operator.Usagef("the role has several rules with different operations").
-				WithHint("edit the output of fleet role show NAME --content, and put it with --file")
+			return errNeedsFile("the role has several rules with different operations")
 		}
 		main[i].Operations = slices.Clone(operations)
 	}
@@ -56,6 +59,9 @@ func (l Limits) Replace(role *fleet.AccessRole, parameters []string) error {
 	role.Rules = nil
 	for _, r := range main {
 		for _, d := range r.Documents {
+			if other, ok := stored[d.Name]; ok && len(l.Documents) > 0 && !reflect.DeepEqual(other, d) {
+				return errNeedsFile("the rules of the role have different limits for " + d.Name)
+			}
 			stored[d.Name] = d
 		}
 		r = l.clearedIn(r)

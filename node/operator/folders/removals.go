@@ -87,8 +87,8 @@ func (p *Plan) recordSpared(t definition.Type, removable []fleet.DefinitionView,
 		}
 	}
 
-	// Whoever deletes the file of the grants below a pruned path means to revoke them. But they may also never
-	// have had a file, so neither outcome is safe.
+	// The user may have deleted the grants' file to revoke them, or may manage them outside the folder. It is
+	// therefore unsafe both to prune them and to keep them.
 	if names := p.spared[t.Name]; t.Name == fleet.GrantType && len(names) > 0 && !prune.coversAll() {
 		p.Mistakes = append(p.Mistakes, sparedWarning(t.Name, names))
 		delete(p.spared, t.Name)
